@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use futures::poll;
 use leasehold_core::admin::Recipe;
 use leasehold_core::backend::{KeyPath, Queue, Session};
 use leasehold_core::{CancellationToken, Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
 use super::table;
 use crate::call_counter::CallCounter;
@@ -117,7 +117,7 @@ impl Stampede {
         let (mut coordinators, counters): (Vec<_>, Vec<_>) =
             join_all((0..peers).map(|_| fixture.counting_coordinator())).await.into_iter().unzip();
         coordinators.push(first.clone());
-        let waiters = spawn({
+        let mut waiting = Box::pin({
             let cache = cache.clone();
             async move {
                 let calls = (0..coordinators.len() * callers)
@@ -125,6 +125,11 @@ impl Stampede {
                 join_all(calls).await
             }
         });
+
+        // The first poll makes the callers join their flights. A caller whose miss raced with the
+        // end of the load would start a new flight instead, and wait for the lock to be released.
+        assert!(poll!(&mut waiting).is_pending());
+        let waiters = spawn(waiting);
         wait_until("all coordinators wait", async || counters.iter().all(|calls| calls.waiting() == 1)).await;
 
         Self { cache, finish, loader, waiters, counters }
@@ -352,10 +357,6 @@ async fn the_value_is_returned_even_if_the_release_stalls(fixture: Fixture) {
     let backend = HookedBackend::new(fixture.service.backend(), stalled.clone());
     let coordinator = fixture.connect(fixture.builder_with(backend)).await;
     let stampede = Stampede::start(&fixture, &coordinator, 0, 3).await;
-
-    // Let the waiters join first. One whose miss races with the end of the load has to wait for the
-    // release.
-    sleep(QUIET_PERIOD).await;
 
     stampede.finish.send(Ok(1)).expect("the load is running");
     assert_eq!(joined("the loader returns", stampede.loader).await.expect("answered"), Ok(1));
