@@ -77,10 +77,12 @@ behind_a_session_pool() {
     LEASEHOLD_POOL_MODE=session all_tests --test conformance_postgres_pooled --
 }
 
-# The last two modules are timing-sensitive, so they get the machine to themselves.
+# The last three groups of tests are timing-sensitive, so they get the machine to themselves.
 processes() {
     local status=0
-    tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,minority_partition}:: || status=$?
+    tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,minority_partition}:: \
+        --skip=traffic_per_permit || status=$?
+    cargo test "${without_tools[@]}" --test many_waiters -- traffic_per_permit --ignored --test-threads=1 || status=$?
     all_tests --test system -- recovery:: || status=$?
     all_tests --test system -- minority_partition:: || status=$?
     return "$status"

@@ -93,6 +93,8 @@ async fn bytes_per_permit(url: &str, proxy: &Proxy, tasks: usize) -> usize {
     (proxy.counts().reply_bytes - before) / tasks
 }
 
+/// A busy client handles several changes with one listing, so the measurements are only comparable
+/// if they are taken under the same load.
 async fn check_traffic_per_permit(scheme: &str, endpoint: &str) {
     let proxy = Proxy::start(endpoint).await;
     let url = format!("{scheme}://{}?connect_timeout=60s&request_timeout=60s", proxy.endpoint());
@@ -107,14 +109,14 @@ async fn check_traffic_per_permit(scheme: &str, endpoint: &str) {
 }
 
 #[tokio::test]
-#[ignore = "too slow for the regular CI checks"]
+#[ignore = "needs an idle machine"]
 async fn traffic_per_permit_stays_bounded_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_traffic_per_permit("etcd", &server.endpoint()).await;
 }
 
 #[tokio::test]
-#[ignore = "too slow for the regular CI checks"]
+#[ignore = "needs an idle machine"]
 async fn traffic_per_permit_stays_bounded_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
     check_traffic_per_permit("zookeeper", &server.endpoint()).await;
