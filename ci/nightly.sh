@@ -202,7 +202,7 @@ if [ -z "$list" ]; then
 fi
 
 nightly memory 'core memory testkit' memory_tests
-nightly etcd 'etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
+nightly etcd 'etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip={interop::,a_leader_with_a_slow_disk,cancelled_by_a_compaction}
 nightly zookeeper 'zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
 nightly redis 'redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::
 nightly postgres 'postgres testkit fixtures' tests_in crates/leasehold-postgres

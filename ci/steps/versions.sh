@@ -38,8 +38,13 @@ test_version() {
     # Run the same subset of cases as ci/verify.sh, so that each version takes only a few minutes.
     env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service" -- "${skipped[@]}"
     case $service in
-        etcd | zookeeper)
-            env "$selected" cargo test "${without_tools[@]}" --test "${service}_backend" -- shared_cluster:: --include-ignored
+        etcd)
+            # Debian's etcd has a bug that can fail the compaction test.
+            env "$selected" cargo test "${without_tools[@]}" --test etcd_backend -- \
+                shared_cluster:: cancelled_by_a_compaction --include-ignored
+            ;;
+        zookeeper)
+            env "$selected" cargo test "${without_tools[@]}" --test zookeeper_backend -- shared_cluster:: --include-ignored
             ;;
     esac
     env "$selected" ci/chaos.sh --service "$service" --minutes 2

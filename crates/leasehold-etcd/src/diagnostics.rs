@@ -181,12 +181,18 @@ struct KnownBug {
     remedy: &'static str,
 }
 
-const KNOWN_BUGS: [KnownBug; 4] = [
+const KNOWN_BUGS: [KnownBug; 5] = [
     KnownBug {
         affects: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
         severity: Severity::Warning,
         description: "after a leader change, this version may revoke a renewed lease (etcd issue 15247): a holder can lose its lock before its deadline",
         remedy: "update to 3.4.31 or 3.5.13 or later; until then only fencing protects data",
+    },
+    KnownBug {
+        affects: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
+        severity: Severity::Warning,
+        description: "a watch that falls behind a compaction may skip events (etcd issue 17529): sessions then notice changes late",
+        remedy: "update to 3.4.31 or 3.5.13 or later",
     },
     KnownBug {
         affects: |version| {
@@ -237,13 +243,17 @@ mod tests {
     #[test]
     fn known_bugs_are_reported_only_for_affected_versions() {
         let revoked = "15247";
+        let skipped = "17529";
         let renewed = "20590";
         let data = "3.5.0 to 3.5.2";
         let stale = "20418";
 
         for (versions, bugs) in [
-            (&["3.3.27", "3.4.23", "3.4.30", "3.5.3", "3.5.12", "2.3.8"][..], &[revoked, renewed, stale][..]),
-            (&["3.5.0", "3.5.2", "3.5.0-rc.1"], &[revoked, renewed, data, stale]),
+            (
+                &["3.3.27", "3.4.23", "3.4.30", "3.5.3", "3.5.12", "2.3.8"][..],
+                &[revoked, skipped, renewed, stale][..],
+            ),
+            (&["3.5.0", "3.5.2", "3.5.0-rc.1"], &[revoked, skipped, renewed, data, stale]),
             (&["3.4.31", "3.4.37", "3.5.13", "3.5.22", "3.5.13+git", "3.6.0", "3.6.4"], &[renewed, stale]),
             (&["3.4.38", "3.4.41", "3.5.23", "3.5.27", "3.6.5", "3.6.8"], &[stale]),
             (&["3.4.42", "3.5.28", "3.6.9", "3.7.0", "4.0.0", "", "unknown", "3.5"], &[]),

@@ -37,9 +37,10 @@ async fn a_lagging_watch_does_not_miss_a_deletion_that_was_compacted() {
     assert_compacted_deletion_is_seen(0).await;
 }
 
-/// The backlog overflows etcd's buffer, so it has to cancel the watch.
+/// The backlog overflows etcd's buffer, so it has to cancel the watch. If the client reads slowly,
+/// older servers silently skip the events instead (etcd issue 17529).
 #[tokio::test]
-#[ignore = "etcd 3.4.23 can silently drop a starved watch's events (etcd issue 17529)"]
+#[ignore = "needs etcd 3.4.31, 3.5.13 or later: ci/nightly.sh versions runs it"]
 async fn a_watch_cancelled_by_a_compaction_does_not_miss_a_deletion() {
     assert_compacted_deletion_is_seen(1_100).await;
 }
