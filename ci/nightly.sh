@@ -52,10 +52,12 @@ nightly() {
     done
 }
 
-# all_tests ARGUMENT... -- [FILTER...]: runs the ignored tests too. The tests mostly wait, so they
-# get more threads than there are cores.
+# Most tests spend their time waiting, so they get more threads than there are cores.
+test_threads=8
+
+# all_tests ARGUMENT... -- [FILTER...]: runs the ignored tests too.
 all_tests() {
-    cargo test "${without_tools[@]}" --no-fail-fast "$@" --include-ignored --test-threads=8
+    cargo test "${without_tools[@]}" --no-fail-fast "$@" --include-ignored --test-threads="$test_threads"
 }
 
 # tests_in FOLDER [OPTION...]: runs every test binary in a package.
@@ -96,7 +98,9 @@ fleets() {
 
 # kubernetes VERSION
 kubernetes() {
-    local selected
+    # Each running case has its own API server. With eight of them on two cores, a case can take
+    # over ten times as long as it does alone, and time out.
+    local selected test_threads=4
     selected=$(ci/lib/servers.sh kubernetes "$1")
     export "${selected?}"
     cargo build "${without_tools[@]}" --example controller
