@@ -1,6 +1,7 @@
 //! Slow, failing and full server disks.
 //!
 //! A server that cannot write exits. After the fault, the server restarts with its existing data.
+//! The exception is ZooKeeper, whose servers are replaced after a failed write.
 
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use async_trait::async_trait;
 use leasehold_fixtures::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
 use leasehold_testkit::SeededRng;
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::timeout;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
 use crate::service::ServiceKind;
@@ -29,31 +29,35 @@ async fn target(context: &FaultContext, rng: &SeededRng) -> Option<(usize, Owned
 }
 
 /// Restarts the server if necessary and waits until it is ready, because the next fault may stop
-/// another server. Wipes corrupted data as an operator would; the remaining servers have a copy.
+/// another server.
 async fn recover_server(context: &FaultContext, server: usize) {
     let servers = context.service.servers();
-    let is_corrupted = || context.service.is_corrupted(server);
 
-    // Two rounds: the server may be about to exit, or may detect corruption only at its restart.
+    // Two rounds, because a server that still answers may be about to exit.
     for _ in 0..2 {
         if is_running(context, server) {
-            // A server with corrupted data may neither serve nor exit.
-            let _ = timeout(RECOVERY * 3, servers.ready_or_exited(server)).await;
+            servers.ready_or_exited(server).await;
         }
-
-        if is_corrupted() {
-            if is_running(context, server) {
-                servers.kill(server).await;
-            }
-            eprintln!("server {server} has corrupted data, and restarts empty");
-            context.service.replace(server).await;
-        }
-
         if !is_running(context, server) {
             servers.respawn(server).await;
         }
     }
 
+    servers.ready().await;
+}
+
+/// Replaces the server with an empty one, as the guide advises after a disk error on ZooKeeper.
+///
+/// A ZooKeeper server survives a failed write and rejoins the ensemble, but its files may now have
+/// a gap in the log (ZOOKEEPER-4882), a torn record or mismatched epochs (compare ZOOKEEPER-2307).
+/// The damage only shows at its next restart, which could be part of any later fault.
+async fn replace_server(context: &FaultContext, server: usize) {
+    let servers = context.service.servers();
+    if is_running(context, server) {
+        servers.kill(server).await;
+    }
+
+    context.service.replace(server).await;
     servers.ready().await;
 }
 
@@ -147,14 +151,15 @@ impl Fault for DiskFault {
 
     async fn heal(&mut self, context: &FaultContext) {
         self.sync_fault = None;
-        if let Some((server, _reserved)) = self.target.take() {
-            if self.state == DiskState::Full {
-                free_disk(&context.service.servers().dir(server));
-                // ZooKeeper can run on with a partly written log record, and fail its next start.
-                if context.service.kind() == ServiceKind::ZooKeeper && is_running(context, server) {
-                    context.service.servers().kill(server).await;
-                }
-            }
+        let Some((server, _reserved)) = self.target.take() else { return };
+        if self.state == DiskState::Full {
+            free_disk(&context.service.servers().dir(server));
+        }
+
+        let writes_failed = matches!(self.state, DiskState::Failing | DiskState::Full);
+        if writes_failed && context.service.kind() == ServiceKind::ZooKeeper {
+            replace_server(context, server).await;
+        } else {
             recover_server(context, server).await;
         }
     }

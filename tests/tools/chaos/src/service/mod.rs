@@ -145,11 +145,6 @@ pub trait Service: Send + Sync {
         Ok(())
     }
 
-    /// Returns `true` if a disk failure and a server bug left data that prevents a restart.
-    fn is_corrupted(&self, _server: usize) -> bool {
-        false
-    }
-
     /// Returns a server with diverged data, if the servers detected a mismatch since the last call.
     async fn diverged_server(&self) -> Option<usize> {
         None

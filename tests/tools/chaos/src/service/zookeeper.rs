@@ -107,24 +107,6 @@ impl Service for ZooKeeperService {
         self.delete(&format!("/{lock}")).await
     }
 
-    /// Detects two kinds of corruption:
-    ///
-    /// - If the disk fails while a server becomes leader, the server may fail to store
-    ///   `acceptedEpoch` but later store `currentEpoch`. It then refuses to start (3.8.0; compare
-    ///   ZOOKEEPER-2307).
-    /// - A full disk may leave a torn record in the transaction log, which then fails to load.
-    fn is_corrupted(&self, server: usize) -> bool {
-        let log = self.cluster.node(server).log();
-        if log.contains("QuorumPeer.loadDataBase") && log.contains("FileTxnIterator") {
-            return true;
-        }
-        let data = self.data(server);
-        let epoch = |name| std::fs::read_to_string(data.join(name)).ok()?.trim().parse::<i64>().ok();
-        epoch("acceptedEpoch")
-            .zip(epoch("currentEpoch"))
-            .is_some_and(|(accepted, current)| accepted < current)
-    }
-
     /// Returns a follower that differs from the leader, or the leader if all followers differ.
     async fn diverged_server(&self) -> Option<usize> {
         let answers = self.query_all_servers("mntr").await;
