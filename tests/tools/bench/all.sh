@@ -5,10 +5,10 @@
 #     tests/tools/bench/all.sh [PART...] [-- OPTION...]
 #
 # The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle,
-# compare, recipes and packets. Each replaces only its own results. The last two don't depend on
-# samples from other parts, and `packets` requires root. `summary` only regenerates the overview.
-# Options are passed to `leasehold-bench run`. Set LEASEHOLD_BENCH_RESULTS to write the results to a
-# different directory.
+# compare, highlights, recipes and packets. Each replaces only its own results. The last four don't
+# depend on samples from other parts, and `packets` requires root. `summary` only regenerates the
+# overview. Options are passed to `leasehold-bench run`. Set LEASEHOLD_BENCH_RESULTS to write the
+# results to a different directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
@@ -16,7 +16,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 # the go.mod of tests/peers/go/benchmark and tests/peers/go/election.
 readonly servers=('etcd 3.7.5' 'zookeeper 3.10.0' 'postgres 18.6' 'redis 8.8.0' 'kubernetes 1.34.3')
 # These parts have their own pages, and their own sections of the overview.
-readonly sections=(recipes packets)
+readonly sections=(highlights recipes packets)
 readonly all=(etcd zookeeper postgres redis sqlite kubernetes clusters loopback idle compare "${sections[@]}")
 readonly results=${LEASEHOLD_BENCH_RESULTS:-tests/tools/bench/results}
 
@@ -74,6 +74,13 @@ measure() {
             run kubernetes --setting loopback --measure sessions --only leasehold --sessions 30,100
             ;;
         compare) compare || failed+=(compare) ;;
+        highlights)
+            local highlights=(--section highlights --work 5 --only leasehold)
+            highlights+=(--measure 'free,contention,permits,takeover,at-once')
+            run etcd "${highlights[@]}" --only "Go client" --only "etcd's lock call" --contenders 8,128
+            run zookeeper "${highlights[@]}" --only Curator --contenders 8
+            run zookeeper --section highlights --only leasehold --only Curator --setting loopback --measure group --turns 3
+            ;;
         recipes)
             local recipes=(--section recipes --measure 'recipes,permits,new-names')
             run etcd "${recipes[@]}"
@@ -89,18 +96,18 @@ measure() {
     esac
 }
 
-# Succeeds if all the requested parts have their own sections.
-has_only_sections() {
+# Succeeds if the requested parts need only etcd and ZooKeeper, and no samples from other parts.
+are_standalone() {
     local part
     for part in "${parts[@]:-all}"; do
-        [[ " ${sections[*]} " == *" $part "* ]] || return 1
+        [[ " compare ${sections[*]} " == *" $part "* ]] || return 1
     done
 }
 
 ci/install.sh test
 . ci/lib/installed.sh
 for server in "${servers[@]}"; do
-    if has_only_sections && [[ $server != etcd* && $server != zookeeper* ]]; then
+    if are_standalone && [[ $server != etcd* && $server != zookeeper* ]]; then
         continue
     fi
     selected=$(ci/lib/servers.sh "${server% *}" "${server#* }")
@@ -123,9 +130,9 @@ if [ ${#failed[@]} -gt 0 ]; then
 fi
 
 [ -e "$results/README.md" ] || cp tests/tools/bench/results/README.md "$results"
-if has_only_sections; then
+if are_standalone; then
     for part in "${parts[@]}"; do
-        bench summarize --results "$results" --section "$part"
+        [ "$part" = compare ] || bench summarize --results "$results" --section "$part"
     done
 else
     bench summarize --results "$results"

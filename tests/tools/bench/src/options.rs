@@ -55,6 +55,7 @@ pub(crate) enum Service {
 /// A section of the overview with its own samples and pages, so that it can be measured alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Section {
+    Highlights,
     Recipes,
     Packets,
 }

@@ -121,6 +121,7 @@ impl Summary {
 
         let run = self.run(Etcd, Network, Work::Free)?;
         parts.push(("machine", run.fact("processor").unwrap_or_default().to_owned()));
+        parts.push(("version", with_version(run, Library::Leasehold.name())));
         Ok(parts)
     }
 

@@ -5,11 +5,11 @@
 
 use std::path::Path;
 
-use super::{Pair, Parts, Summary, curator, fill, percent, replace};
+use super::{Pair, Parts, Summary, contended, curator, fill, percent, replace};
 use crate::Failure;
 use crate::contest::{Contest, LIMIT, RATE, Recipe, SHARE, USUAL_CLIENTS};
 use crate::options::Service::{Etcd, ZooKeeper};
-use crate::options::Setting::{self, Network, Packets};
+use crate::options::Setting::{self, Loopback, Network, Packets};
 use crate::options::{self, Section};
 use crate::peers::{Foreign, Library};
 use crate::report::{number, table, with_range};
@@ -17,6 +17,8 @@ use crate::results::{Run, Spread, Work};
 use crate::services::{ROUND_TRIP, SERVER};
 
 const LEASEHOLD: &str = Library::Leasehold.name();
+
+const LOCK_CALL: Pair = Pair(Etcd, Network, Library::Leasehold, Library::EtcdLock.name());
 
 const fn go(setting: Setting) -> Pair {
     Pair(Etcd, setting, Library::Leasehold, Foreign::Go.name())
@@ -26,6 +28,7 @@ const fn go(setting: Setting) -> Pair {
 pub(crate) fn write_section(directory: &Path, section: Section) -> Result<(), Failure> {
     let summary = Summary::read(directory, Some(section))?;
     let text = match section {
+        Section::Highlights => fill(include_str!("../../templates/highlights.md.in"), &summary.highlights()?),
         Section::Recipes => fill(include_str!("../../templates/recipes.md.in"), &summary.recipes()?),
         Section::Packets => fill(include_str!("../../templates/packets.md.in"), &summary.packets()?),
     };
@@ -33,6 +36,37 @@ pub(crate) fn write_section(directory: &Path, section: Section) -> Result<(), Fa
 }
 
 impl Summary {
+    /// Returns the figures that the project's README quotes.
+    fn highlights(&self) -> Result<Parts, Failure> {
+        let semaphore = self.latest(Network, "permits", is_permits_scenario)?;
+        let long_queue = Contest::new(Recipe::Mutex, 5, 128);
+        let both = [go(Network), curator(Network)];
+        let row = |title: &str, pair, figure| (Some(title.to_owned()), pair, figure);
+
+        let mut contention = Vec::new();
+        contention.extend(both.map(|pair| row("A mutex, 8 clients", pair, contended(Recipe::Mutex, 5))));
+        contention.push(row("A mutex, 128 clients", LOCK_CALL, (Work::Contended(long_queue), RATE)));
+        contention.push(row(&semaphore.title(), curator(Network), (Work::Contended(semaphore), RATE)));
+
+        let mut others = Vec::new();
+        for (title, figure) in [
+            ("An uncontended lock, ms", (Work::Free, "ms")),
+            ("1,000 locks at once, locks per second", (Work::AtOnce(1_000), "locks/s")),
+            ("A takeover after `kill -9`, seconds", (Work::Takeover, "seconds")),
+        ] {
+            others.extend(both.map(|pair| row(title, pair, figure)));
+        }
+        let idle_requests = (Work::IdleGroup(100), "requests");
+        others.push(row("An idle group member, requests per second", curator(Loopback), idle_requests));
+
+        Ok(vec![
+            ("conditions", conditions(self.run(ZooKeeper, Network, Work::Free)?)),
+            ("contention", self.details(contention)?),
+            ("etcd", self.alone_on_etcd(Network, &[semaphore])?),
+            ("others", self.details(others)?),
+        ])
+    }
+
     fn recipes(&self) -> Result<Parts, Failure> {
         let mut contests = Vec::new();
         for recipe in Recipe::OTHERS {
@@ -40,8 +74,7 @@ impl Summary {
         }
         contests.push(self.latest(Network, "permits", is_permits_scenario)?);
 
-        let lock_call = Pair(Etcd, Network, Library::Leasehold, Library::EtcdLock.name());
-        let pairs = [go(Network), lock_call, curator(Network)];
+        let pairs = [go(Network), LOCK_CALL, curator(Network)];
         let new_names = pairs.map(|pair| (None, pair, (Work::NewNames, "ms")));
 
         Ok(vec![
@@ -121,10 +154,11 @@ fn spread(run: &Run, work: Work, figure: &str) -> Result<Spread, Failure> {
     Ok(spread.ok_or_else(|| format!("no result of {LEASEHOLD}, {work:?}; run all.sh"))?)
 }
 
-/// Returns the day and the machine, which may differ from those of the other sections.
+/// Returns the day, machine and leasehold version, which may differ between sections.
 fn conditions(run: &Run) -> String {
-    let [day, processor] = ["day", "processor"].map(|name| run.fact(name).unwrap_or_default());
-    format!("{day} ({processor})")
+    let [day, processor, version] =
+        ["day", "processor", LEASEHOLD].map(|name| run.fact(name).unwrap_or_default());
+    format!("{day} ({processor}), with leasehold {version}")
 }
 
 /// Returns the measured round trip in whole milliseconds.
