@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::tls::TlsErrorKind;
-use leasehold::{Coordinator, Error, ErrorKind, LossReason, Register};
+use leasehold::{Coordinator, Error, ErrorKind, LossReason};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
 use leasehold_fixtures::servers::ServerTls;
 use leasehold_fixtures::spawn_lock;
@@ -93,12 +93,14 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let guard = soon(waiting).await.unwrap().unwrap();
     assert!(guard.fencing_token() > first);
 
-    // Write and watch a register.
+    // Write and watch a register. A busy machine may lose a request, and only conditional writes
+    // are resent. A plain write would spend the whole request timeout looking for its result.
     let register = ours.register("r");
     let seen = theirs.register("r");
-    let version = soon(write_until_confirmed(&register, "v")).await;
-    let (changed, _) =
-        soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
+    let version = soon(register.compare_and_set(0, "v")).await.unwrap();
+    let (changed, written) =
+        soon(async { tokio::join!(seen.changed(version), register.compare_and_set(version, "w")) }).await;
+    written.unwrap();
     assert_eq!(changed.unwrap().unwrap().value, "w");
 
     // The service terminates the session, and the holder is notified.
@@ -113,17 +115,6 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
 
     for coordinator in [ours, theirs] {
         coordinator.shutdown(Duration::from_secs(5)).await.unwrap();
-    }
-}
-
-/// Retries a write until confirmed, since a busy machine may lose a reply.
-async fn write_until_confirmed(register: &Register, value: &'static str) -> u64 {
-    loop {
-        match register.write(value).await {
-            Ok(version) => return version,
-            Err(error) if matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::Unavailable) => {}
-            Err(error) => panic!("{error:?}"),
-        }
     }
 }
 
