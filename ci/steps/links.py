@@ -33,7 +33,7 @@ LINK = re.compile(r"(?<!\\)\[(?![ x]\]|\^)([^][]+)\](?:\(([^)\s]*)[^)]*\)|\[([^]
 SOURCE_NAME = re.compile(r"(?:[\w.-]+/)*[\w-]+\.(?:rs|sh|py|lua|sql|go|java)|(?:[\w.-]+/){2,}")
 COMMENT = {".rs": re.compile(r"^ *//.*", re.M), ".sh": re.compile(r"^ *#.*", re.M)}
 # Files that belong to other projects.
-FOREIGN_SOURCES = {"zkServer.sh", "session/connection.rs"}
+FOREIGN_SOURCES = {"zkServer.sh", "session/connection.rs", "session/watch.rs"}
 
 
 def blank(match):

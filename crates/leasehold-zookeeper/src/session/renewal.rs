@@ -109,7 +109,7 @@ pub(crate) async fn keep_renewed(
             // The session has ended, so the service deletes its entries.
             SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
                 if state == SessionState::AuthFailed {
-                    connection.liveness.end_after(&renewal_error(Error::AuthFailed));
+                    connection.liveness.end_after(&reauthentication_error());
                 }
                 connection.shut_down(LossReason::SessionEnded);
                 return;
@@ -223,6 +223,13 @@ async fn wait_response<T>(in_flight: &mut Option<BoxFuture<'static, T>>) -> T {
 
 fn renewal_error(error: Error) -> BackendError {
     backend_error("renewal", Idempotency::ReadOnly, error)
+}
+
+/// Returns the error for credentials that a server used to accept.
+fn reauthentication_error() -> BackendError {
+    let remedy = "check whether the password has changed; a server that enforces SASL also refuses most \
+                  reconnections, because of a bug in zookeeper-client";
+    renewal_error(Error::AuthFailed).with_remedy(BackendErrorKind::Unauthenticated, remedy)
 }
 
 struct RenewalTracker {

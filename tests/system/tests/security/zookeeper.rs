@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold::ErrorKind;
 use leasehold::backend::Severity;
 use leasehold::tls::Tls;
+use leasehold::{ErrorKind, LossCause};
 use leasehold_core::backend::BackendErrorKind;
 use leasehold_fixtures::certificates::{Authority, Flaw};
 use leasehold_fixtures::servers::{ServerOptions, ServerTls, ZooKeeperServer};
+use leasehold_fixtures::spawn_lock;
 use leasehold_testkit::is_busy;
 use leasehold_tls::TlsClient;
 use tempfile::TempDir;
@@ -37,20 +38,25 @@ async fn warm_up_tls(server: &ZooKeeperServer) {
     assert_eq!(refused.kind(), BackendErrorKind::Untrusted);
 }
 
-/// Starts a server that accepts only the SASL users `app` and `eve`.
-async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
+/// Returns the options for a server that refuses clients unless they authenticate with `scheme`.
+fn enforcing(scheme: &str) -> ServerOptions {
+    ServerOptions::default()
+        .arg("-Dzookeeper.enforce.auth.enabled=true")
+        .arg(format!("-Dzookeeper.enforce.auth.schemes={scheme}"))
+}
+
+/// Starts a server with the SASL users `app` and `eve`.
+async fn with_sasl(options: ServerOptions, tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let jaas = dir.path().join("jaas.conf");
     let users = "user_app=\"app-hunter2\" user_eve=\"eve-hunter2\"";
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
     std::fs::write(&jaas, format!("Server {{ {module} required {users}; }};\n")).unwrap();
-    let options = ServerOptions::default()
+    let options = options
         .arg(format!("-Djava.security.auth.login.config={}", jaas.display()))
         .arg("-Dzookeeper.authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
         // Since 3.9, FIPS mode is the default and refuses DIGEST-MD5.
-        .arg("-Dzookeeper.fips-mode=false")
-        .arg("-Dzookeeper.enforce.auth.enabled=true")
-        .arg("-Dzookeeper.enforce.auth.schemes=sasl");
+        .arg("-Dzookeeper.fips-mode=false");
     (start(options, tls).await, dir)
 }
 
@@ -69,6 +75,42 @@ async fn expire_sessions(server: &ZooKeeperServer) {
     server.pause();
     tokio::time::sleep(Duration::from_secs(17)).await;
     server.resume();
+}
+
+/// Waits until the server has at least `count` watches.
+async fn wait_for_watches(server: &ZooKeeperServer, count: usize) {
+    let has_watches = async || {
+        let summary = server.four_letter("wchs").await;
+        let (_, total) = summary.rsplit_once("Total watches:").expect("the summary has a total");
+        total.trim().parse::<usize>().unwrap() >= count
+    };
+    soon(async {
+        while !has_watches().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+}
+
+/// Asserts that a holder and a waiter can both authenticate again after the server restarts.
+async fn assert_lock_survives_a_restart(server: &ZooKeeperServer, url: &str) {
+    let ours = connect(url).await;
+    let theirs = connect(url).await;
+    let guard = soon(ours.mutex("a").lock()).await.unwrap();
+    let waiting = spawn_lock(theirs.mutex("a"));
+
+    wait_for_watches(server, 2).await;
+    server.kill().await;
+    server.restart().await;
+
+    // The service only accepts this write while the holder's node exists.
+    soon(ours.register("r").compare_and_set_held(&guard, 0, "v")).await.unwrap();
+    assert!(!waiting.is_finished());
+
+    let token = guard.fencing_token();
+    soon(guard.release()).await.unwrap();
+    let next = soon(waiting).await.unwrap().unwrap();
+    assert!(next.fencing_token() > token);
 }
 
 async fn children(client: &Client, path: &str) -> Vec<String> {
@@ -199,30 +241,74 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     }
 }
 
+#[tokio::test]
+async fn lock_survives_a_restart_with_enforced_digest_authentication() {
+    let server = ZooKeeperServer::start(enforcing("digest")).await;
+    let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&ttl=60s", server.endpoint());
+    assert_lock_survives_a_restart(&server, &url).await;
+}
+
+#[tokio::test]
+async fn lock_survives_a_restart_with_sasl() {
+    let (server, _jaas) = with_sasl(ServerOptions::default(), None).await;
+    let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
+    assert_lock_survives_a_restart(&server, &url).await;
+}
+
+/// zookeeper-client 0.11.2 restores its watches before it has authenticated. If this test fails
+/// after an upgrade, the bug may be fixed, and the docs and error message can stop mentioning it.
+#[tokio::test]
+async fn enforced_sasl_loses_the_lock_on_reconnection_and_says_why() {
+    let (server, _jaas) = with_sasl(enforcing("sasl"), None).await;
+    let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
+    let coordinator = connect(&url).await;
+    let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
+
+    // Replies arrive in order, so the client knows about its watch once the read returns.
+    wait_for_watches(&server, 1).await;
+    soon(coordinator.register("r").read()).await.unwrap();
+    server.kill().await;
+    server.restart().await;
+
+    let loss = soon(guard.lost()).await;
+    assert_eq!(loss.cause(), Some(LossCause::LoginRefused), "{loss}");
+    assert!(loss.to_string().contains("a server that enforces SASL"), "{loss}");
+
+    // The coordinator carries on with a new session.
+    let other = soon(coordinator.mutex("b").lock()).await.unwrap();
+    assert!(other.is_held());
+}
+
+#[tokio::test]
+async fn enforced_sasl_refuses_other_clients() {
+    let (server, _jaas) = with_sasl(enforcing("sasl"), None).await;
+    for user in ["", "app:app-hunter2@"] {
+        let url = format!("zookeeper://{user}{}/prod", server.endpoint());
+        assert_refused(&url, ErrorKind::Unauthenticated, "rejected the credentials").await;
+    }
+}
+
 /// The session survives the restart, but fails to authenticate again.
 #[tokio::test]
 async fn changed_sasl_password_is_reported_as_the_loss_cause() {
-    let (server, jaas) = with_sasl(None).await;
+    let (server, jaas) = with_sasl(ServerOptions::default(), None).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
     let guard = connect(&url).await.mutex("a").lock().await.unwrap();
     let file = jaas.path().join("jaas.conf");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("app-", "new-")).unwrap();
     server.kill().await;
     server.restart().await;
-    let loss = leasehold_testkit::soon(guard.lost()).await;
-    assert_eq!(loss.cause(), Some(leasehold::LossCause::LoginRefused), "{loss}");
+    let loss = soon(guard.lost()).await;
+    assert_eq!(loss.cause(), Some(LossCause::LoginRefused), "{loss}");
 }
 
 #[tokio::test]
 async fn sasl_authenticates_and_isolates_users() {
-    let (server, _jaas) = with_sasl(None).await;
+    let (server, _jaas) = with_sasl(ServerOptions::default(), None).await;
     let url =
         |user: &str| format!("zookeeper://{user}{}/prod?tick=500ms&ttl=15s&auth=sasl", server.endpoint());
-    let plain = |user: &str| format!("zookeeper://{user}{}/prod", server.endpoint());
 
-    for wrong in
-        [url("app:wrong-hunter2@"), url("nobody:nobody-hunter2@"), plain(""), plain("app:app-hunter2@")]
-    {
+    for wrong in [url("app:wrong-hunter2@"), url("nobody:nobody-hunter2@")] {
         assert_refused(&wrong, ErrorKind::Unauthenticated, "rejected the credentials").await;
     }
 
@@ -353,7 +439,7 @@ async fn each_client_certificate_is_a_separate_user() {
 #[tokio::test]
 async fn sasl_works_over_tls() {
     let files = CertificateFiles::new();
-    let (server, _jaas) = with_sasl(Some(files.server())).await;
+    let (server, _jaas) = with_sasl(ServerOptions::default(), Some(files.server())).await;
     let url = |user: &str| {
         let at = server.tls_endpoint();
         format!("zookeepers://{user}@{at}/prod?tick=500ms&auth=sasl&{}", files.ca_option())
