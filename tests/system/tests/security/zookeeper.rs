@@ -98,6 +98,7 @@ async fn assert_lock_survives_a_restart(server: &ZooKeeperServer, url: &str) {
     let theirs = connect(url).await;
     let guard = soon(ours.mutex("a").lock()).await.unwrap();
     let waiting = spawn_lock(theirs.mutex("a"));
+    let their_session = theirs.status().borrow().session.clone();
 
     wait_for_watches(server, 2).await;
     server.kill().await;
@@ -111,6 +112,7 @@ async fn assert_lock_survives_a_restart(server: &ZooKeeperServer, url: &str) {
     soon(guard.release()).await.unwrap();
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(next.fencing_token() > token);
+    assert_eq!(theirs.status().borrow().session, their_session, "the waiter keeps its session");
 }
 
 async fn children(client: &Client, path: &str) -> Vec<String> {
@@ -282,8 +284,13 @@ async fn enforced_sasl_loses_the_lock_on_reconnection_and_says_why() {
 #[tokio::test]
 async fn enforced_sasl_refuses_other_clients() {
     let (server, _jaas) = with_sasl(enforcing("sasl"), None).await;
-    for user in ["", "app:app-hunter2@"] {
-        let url = format!("zookeeper://{user}{}/prod", server.endpoint());
+    for (user, options) in [
+        ("", ""),
+        ("app:app-hunter2@", ""),
+        ("app:wrong-hunter2@", "?auth=sasl"),
+        ("nobody:nobody-hunter2@", "?auth=sasl"),
+    ] {
+        let url = format!("zookeeper://{user}{}/prod{options}", server.endpoint());
         assert_refused(&url, ErrorKind::Unauthenticated, "rejected the credentials").await;
     }
 }
