@@ -38,8 +38,8 @@ jobs:
         exclude:
           - step: tables
     runs-on: ubuntu-latest
-    # A step takes at most 30 minutes, not counting installation and the initial build.
-    timeout-minutes: 60
+    # The longest steps take up to an hour, not counting installation and the initial build.
+    timeout-minutes: 100
     # Fault injection needs privileges for network namespaces, packet filters and mounts.
     container: &container
       image: rust:1.95-bookworm
