@@ -16,8 +16,11 @@ use crate::fixture::*;
 /// The hash tag of the keys.
 const NAMESPACE: &str = "leasehold";
 
-/// A TTL longer than a failover or slot migration in these tests.
+/// A TTL longer than a failover in these tests.
 const FAILOVER_TTL: Duration = Duration::from_secs(15);
+
+/// A TTL longer than a slot migration, which the test holds up for several request timeouts.
+const MIGRATION_TTL: Duration = Duration::from_secs(60);
 
 fn config(cluster: &RedisCluster) -> RedisConfig {
     RedisConfig::cluster(cluster.endpoints())
@@ -75,9 +78,9 @@ async fn cluster_mode_rejects_a_standalone_server() {
 #[tokio::test]
 async fn holders_and_waiters_survive_slot_migration() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
-    let first = connect(&cluster).await;
-    let second = connect(&cluster).await;
-    let observer = session(&cluster).await;
+    let first = coordinator_over(config(&cluster), MIGRATION_TTL).await;
+    let second = coordinator_over(config(&cluster), MIGRATION_TTL).await;
+    let observer = open_over(config(&cluster), MIGRATION_TTL).await;
     let ids = AttemptIds::new().unwrap();
 
     let guard = first.mutex("a").lock().await.unwrap();
@@ -85,6 +88,10 @@ async fn holders_and_waiters_survive_slot_migration() {
     let queue = observer.queue(&lock("a"));
     until(async || contenders(&*queue).await.len() == 2).await;
     let before = contenders(&*queue).await;
+
+    // This also keeps the replica in use. An idle one stops after a few seconds, and couldn't be
+    // loaded again until the migration is over.
+    let holder_removed = spawn_watch(queue.clone(), before[0]);
 
     let owner = cluster.primary_of(NAMESPACE).await.endpoint();
     let to = cluster.nodes().iter().find(|node| node.endpoint() != owner).unwrap();
@@ -116,9 +123,11 @@ async fn holders_and_waiters_survive_slot_migration() {
     let own = soon(enqueue(&*queue, &ids)).await;
     assert_eq!(contenders(&*queue).await, [before.clone(), vec![own]].concat());
     assert!(guard.held().is_held());
+    assert!(!holder_removed.is_finished());
 
     let token = guard.fencing_token();
     soon(guard.release()).await.unwrap();
+    soon(holder_removed).await.unwrap().unwrap();
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(next.fencing_token() > token);
 
