@@ -26,6 +26,7 @@ use leasehold_core::backend::{KeyPath, Queue, Session};
 use leasehold_core::{CancellationToken, Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::table;
 use crate::call_counter::CallCounter;
@@ -54,6 +55,9 @@ table! {
     holding_the_mutex_of_the_same_name_blocks_the_load
     the_value_is_returned_even_if_the_release_stalls
 }
+
+/// How long a coordinator waits for a load before it joins the lock's queue.
+const LONG_WAIT: Duration = Duration::from_secs(3);
 
 type Outcome = Result<Result<u32, &'static str>, Error>;
 
@@ -93,6 +97,7 @@ struct Stampede {
     finish: oneshot::Sender<Result<u32, &'static str>>,
     loader: JoinHandle<Outcome>,
     waiters: JoinHandle<Vec<Outcome>>,
+    waiting_since: Instant,
     counters: Vec<Arc<CallCounter>>,
 }
 
@@ -126,13 +131,15 @@ impl Stampede {
             }
         });
 
+        let waiting_since = Instant::now();
+
         // The first poll makes the callers join their flights. A caller whose miss raced with the
         // end of the load would start a new flight instead, and wait for the lock to be released.
         assert!(poll!(&mut waiting).is_pending());
         let waiters = spawn(waiting);
         wait_until("all coordinators wait", async || counters.iter().all(|calls| calls.waiting() == 1)).await;
 
-        Self { cache, finish, loader, waiters, counters }
+        Self { cache, finish, loader, waiters, waiting_since, counters }
     }
 }
 
@@ -173,18 +180,33 @@ async fn concurrent_misses_cause_a_single_load(fixture: Fixture) {
 }
 
 async fn waiting_processes_get_the_value_without_taking_the_lock(fixture: Fixture) {
+    const MAX_ATTEMPTS: usize = 5;
+
     let coordinator = fixture.coordinator().await;
-    let mut stampede = Stampede::start(&fixture, &coordinator, 8, 3).await;
-    assert_pending("the load is running", &mut stampede.waiters).await;
-    assert_eq!(coordinator.admin().contenders(Recipe::Mutex, "page").await.expect("listed").len(), 1);
-    stampede.finish.send(Ok(1)).expect("the load is running");
-    assert_all_get(1, stampede.waiters).await;
-    for calls in stampede.counters {
-        assert_eq!((calls.enqueues(), calls.withdrawals()), (1, 0));
-        assert!(calls.reads() <= 6, "{} reads", calls.reads());
+    for attempt in 1..=MAX_ATTEMPTS {
+        let mut stampede = Stampede::start(&fixture, &coordinator, 8, 3).await;
+        assert_pending("the load is running", &mut stampede.waiters).await;
+        let contenders = coordinator.admin().contenders(Recipe::Mutex, "page").await.expect("listed");
+
+        stampede.finish.send(Ok(1)).expect("the load is running");
+        assert_all_get(1, stampede.waiters).await;
+        let waited = stampede.waiting_since.elapsed();
+
+        assert_eq!(joined("the load ends", stampede.loader).await.expect("answered"), Ok(1));
+        fixture.wait_until_empty().await;
+
+        // On a busy machine, the waiters may have waited long enough to join the queue.
+        if waited >= LONG_WAIT && attempt < MAX_ATTEMPTS {
+            continue;
+        }
+
+        assert_eq!(contenders.len(), 1, "after waiting for {waited:?}");
+        for calls in stampede.counters {
+            assert_eq!((calls.enqueues(), calls.withdrawals()), (1, 0), "after waiting for {waited:?}");
+            assert!(calls.reads() <= 6, "{} reads", calls.reads());
+        }
+        return;
     }
-    assert_eq!(joined("the load ends", stampede.loader).await.expect("answered"), Ok(1));
-    fixture.wait_until_empty().await;
 }
 
 async fn cancelling_the_first_caller_does_not_restart_the_shared_wait(fixture: Fixture) {
