@@ -19,7 +19,7 @@ const NAMESPACE: &str = "leasehold";
 /// A TTL longer than a failover in these tests.
 const FAILOVER_TTL: Duration = Duration::from_secs(15);
 
-/// A TTL longer than a slot migration, which the test holds up for several request timeouts.
+/// A TTL longer than a slot migration, which the tests deliberately hold up.
 const MIGRATION_TTL: Duration = Duration::from_secs(60);
 
 fn config(cluster: &RedisCluster) -> RedisConfig {
@@ -133,6 +133,21 @@ async fn holders_and_waiters_survive_slot_migration() {
 
     assert!(!to.keys("{leasehold}:*").await.is_empty());
     until(async || to.command(&["PUBSUB", "NUMSUB", &key("queue:locks/a")]).await.texts()[1] != "0").await;
+}
+
+#[tokio::test]
+async fn a_renewal_that_falls_due_during_slot_migration_succeeds_afterwards() {
+    let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
+    let session = open_over(config(&cluster), MIGRATION_TTL).await;
+    let queue = session.queue(&lock("a"));
+    let attempt = enqueue(&*queue, &AttemptIds::new().unwrap()).await;
+
+    let owner = cluster.primary_of(NAMESPACE).await.endpoint();
+    let to = cluster.nodes().iter().find(|node| node.endpoint() != owner).unwrap();
+    cluster.move_slot(NAMESPACE, to, async || until_suspect(&*session).await).await;
+
+    until_live(&*session).await;
+    assert_eq!(contenders(&*queue).await, [attempt]);
 }
 
 #[tokio::test]
