@@ -158,6 +158,9 @@ impl CoordinatorBuilder {
     /// If you don't set it, the timeout is 5 s and doesn't start until the host names have been
     /// resolved. The value is capped at one year. If it is zero, connecting fails with
     /// [`ErrorKind::InvalidConfig`].
+    ///
+    /// If an attempt to open a session in the background times out, the next one gets up to twice
+    /// as long.
     #[doc(alias = "connectionTimeoutMs")]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_limit = ConnectLimit::Total(timeout);

@@ -151,10 +151,15 @@ where
         }
 
         last_error = Some(error);
-        let grown_timeout = (begun.elapsed() * 2).min(MAX_CONNECT_TIMEOUT);
-        connect_timeout = connect_timeout.max(grown_timeout);
+        connect_timeout = grown_timeout(connect_timeout, begun.elapsed());
         sleep(backoff.next_delay().min(spare)).await;
     }
+}
+
+/// Returns the timeout for the attempt that follows one which failed after `elapsed`.
+pub(crate) fn grown_timeout(connect_timeout: Duration, elapsed: Duration) -> Duration {
+    let needed = (elapsed * 2).min(MAX_CONNECT_TIMEOUT);
+    connect_timeout.max(needed)
 }
 
 #[cfg(test)]

@@ -23,6 +23,9 @@
 //! 7. Client crates can panic, for example when they call a logger whose disk is full. A panic
 //!    while opening a session counts as a failed attempt, and whatever the attempt created expires
 //!    with its TTL. Lost sessions are closed in separate tasks, where a panic does no harm.
+//! 8. After a slow attempt to open a session, the next one [gets more time](grown_timeout), as it
+//!    does in `connect`. The timeout at most doubles, because an attempt on a dead connection
+//!    delays recovery from an outage, and the new session reuses the timeout when it reconnects.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -33,7 +36,7 @@ use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::StreamExt;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::contract::backend::SessionOptions;
@@ -44,7 +47,7 @@ use crate::contract::path_cache::PathCache;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::Liveness;
-use crate::endpoints::connect_retry::{ConnectLimit, retry_connect};
+use crate::endpoints::connect_retry::{ConnectLimit, grown_timeout, retry_connect};
 use crate::endpoints::dns_observer::DnsObserver;
 use crate::engine::limiter::ConcurrencyLimiter;
 use crate::engine::reconciliation::{ExpectedState, ReconciledSession, Reconciler};
@@ -94,10 +97,14 @@ impl SessionManager {
         let mut backoff = self.backoff();
         // A session that has passed its local deadline, and may still exist in the service.
         let mut expired: Option<Arc<LiveSession>> = None;
+        let usual_timeout = self.engine.options.connect_timeout;
+        let mut connect_timeout = usual_timeout;
 
         loop {
+            let limit = first.as_ref().map(|first| first.limit);
+            let begun = Instant::now();
             let opened = tokio::select! {
-                opened = open(&self.engine, first.as_ref().map(|first| first.limit)) => opened,
+                opened = open(&self.engine, connect_timeout, limit) => opened,
                 command = self.commands.next() => return self.shut_down(command, None).await,
             };
             let live = match opened {
@@ -110,6 +117,7 @@ impl SessionManager {
                     }
 
                     self.publish_error(error);
+                    connect_timeout = grown_timeout(usual_timeout, begun.elapsed().min(usual_timeout));
                     tokio::select! {
                         () = sleep(backoff.next_delay()) => continue,
                         command = self.commands.next() => return self.shut_down(command, None).await,
@@ -117,6 +125,7 @@ impl SessionManager {
                 }
             };
             backoff = self.backoff();
+            connect_timeout = usual_timeout;
 
             if let Some(expired) = expired.take() {
                 tokio::select! {
@@ -351,9 +360,12 @@ impl Drop for SessionManager {
 }
 
 /// Opens a session. With a `limit`, retries after transient errors.
-async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSession>, BackendError> {
+async fn open(
+    engine: &Engine,
+    timeout: Duration,
+    limit: Option<ConnectLimit>,
+) -> Result<Arc<LiveSession>, BackendError> {
     let try_once = |timeout| try_open_catching_panics(engine, timeout);
-    let timeout = engine.options.connect_timeout;
 
     let Some(limit) = limit else {
         let dns = DnsObserver::new();

@@ -20,6 +20,7 @@ mod races;
 mod reader_backlog;
 mod reconciliation;
 mod registers;
+mod reopening;
 mod schedule;
 mod semaphore;
 mod single_flight;
