@@ -85,18 +85,18 @@ pub(super) fn acquisition_ended(
     let waited = waited.as_secs_f64();
 
     match answer {
-        Err(error) => {
+        Err(error) if outcome == AcquireOutcome::Failed => {
             let error_kind = error_name(error.kind());
             let error = error.to_string();
             lock_event(reporter, move |lock, kind, backend| {
                 warn!(target: TARGET, lock, kind, backend, attempt, waited, %error, error_kind, "failed");
             });
         }
-        Ok(_) if !is_debug_enabled() => {}
+        _ if !is_debug_enabled() => {}
         Ok(Some(token)) => lock_event(reporter, move |lock, kind, backend| {
             debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted");
         }),
-        Ok(None) => lock_event(reporter, move |lock, kind, backend| match outcome {
+        Ok(None) | Err(_) => lock_event(reporter, move |lock, kind, backend| match outcome {
             AcquireOutcome::TimedOut => {
                 debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out")
             }

@@ -169,9 +169,16 @@ pub(crate) enum AcquireOutcome {
     Contended,
     /// The lock stayed busy until the timeout.
     TimedOut,
-    /// The caller dropped the future.
+    /// The caller dropped the future, or the coordinator was shut down.
     Cancelled,
     Failed,
+}
+
+impl AcquireOutcome {
+    /// A shutdown isn't a failure, because the application asked for it.
+    pub(crate) fn of_error(error: &Error) -> Self {
+        if error.kind() == ErrorKind::Closed { Self::Cancelled } else { Self::Failed }
+    }
 }
 
 /// The labels for reporting a lock's acquisitions and holds.

@@ -15,4 +15,5 @@ mod recording;
 mod reentrancy;
 mod schedules;
 mod sessions;
+mod shutdown;
 mod work;

@@ -77,7 +77,7 @@ async fn mutex_records_wait_time_hold_time_and_outcomes() {
     assert_eq!(counts.histogram("hold"), (17, 2), "a hold ends once, with its loss");
     coordinator.shutdown(secs(1)).await.unwrap();
     mutex.lock().await.unwrap_err();
-    assert_eq!((counts.holds(), counts.refusals()), ([2, 2, 1], [1, 0, 0, 1]));
+    assert_eq!((counts.holds(), counts.refusals()), ([2, 2, 1], [1, 0, 1, 0]));
 }
 
 #[tokio::test(start_paused = true)]

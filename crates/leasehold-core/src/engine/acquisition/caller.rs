@@ -397,7 +397,7 @@ impl<'a> Caller<'a> {
             // A non-blocking attempt never waited, so it doesn't count as a timeout.
             Ok(None) if self.phase == Phase::Waiting => AcquireOutcome::TimedOut,
             Ok(None) => AcquireOutcome::Contended,
-            Err(_) => AcquireOutcome::Failed,
+            Err(error) => AcquireOutcome::of_error(error),
         };
         self.send(outcome, result);
     }

@@ -116,7 +116,7 @@ impl GatedAcquire {
             Ok(Some(_)) => AcquireOutcome::Acquired(self.recorder.since.elapsed()),
             Ok(None) if self.timeout == AcquireTimeout::Immediate => AcquireOutcome::Contended,
             Ok(None) => AcquireOutcome::TimedOut,
-            Err(_) => AcquireOutcome::Failed,
+            Err(error) => AcquireOutcome::of_error(error),
         };
         acquired
     }
