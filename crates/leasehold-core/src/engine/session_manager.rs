@@ -412,8 +412,7 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
 
     let expected = Arc::new(ExpectedState::new(attempts));
     let request_timeout = engine.request_timeout;
-    let reconciler =
-        Reconciler::new(session.clone(), expected.clone(), request_timeout, engine.abandon.clone());
+    let reconciler = Reconciler::new(engine, session.clone(), expected.clone());
     engine.driver.spawn(reconciler.run());
 
     let max_size = engine.backend.capabilities().max_concurrent_requests;

@@ -19,7 +19,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
-use crate::contract::key_path::KeyKind;
+use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
@@ -272,6 +272,19 @@ pub(crate) fn loop_stalled(origin: Origin, error: &Error) {
     origin.delivery.deliver(&EVENTS, move || {
         warn!(target: TARGET, backend, %error, error_kind, "loop stalled");
     });
+}
+
+pub(crate) fn change_reconciled(origin: Origin, path: &KeyPath) {
+    if !is_debug_enabled() {
+        return;
+    }
+
+    let lock = path.name();
+    let kind = path.kind_segment();
+    let backend = origin.backend;
+    origin
+        .delivery
+        .deliver(&EVENTS, move || debug!(target: TARGET, lock, kind, backend, "change reconciled"));
 }
 
 pub(super) fn session_opened(origin: Origin, session: &dyn Session) {

@@ -79,7 +79,7 @@ pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use delivery::{Delivery, Origin, mark_library_thread};
 use events::Scope;
-pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
+pub(crate) use events::{CallerSpan, Span, change_reconciled, in_current_span, loop_stalled};
 #[cfg(feature = "signal")]
 pub(crate) use events::{signal_handler_failed, signal_received};
 pub(crate) use partition::PartitionEvent;

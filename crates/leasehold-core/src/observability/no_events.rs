@@ -8,6 +8,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::key_path::KeyPath;
 use crate::contract::loss::Loss;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
@@ -85,6 +86,8 @@ pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Out
 }
 
 pub(crate) fn loop_stalled(_: Origin, _: &Error) {}
+
+pub(crate) fn change_reconciled(_: Origin, _: &KeyPath) {}
 
 pub(super) fn session_opened(_: Origin, _: &dyn Session) {}
 

@@ -11,6 +11,7 @@ mod names;
 mod parent_spans;
 mod partitions;
 mod recipes;
+mod reconciliation;
 mod recording;
 mod reentrancy;
 mod schedules;

@@ -114,6 +114,10 @@ impl ExpectedState {
         let _ = woken.await;
     }
 
+    pub(super) fn is_waiting(&self, wait: &Wait) -> bool {
+        self.table.lock().waits.contains_key(&wait.number)
+    }
+
     pub(super) fn wake(&self, wait: &Wait) {
         self.remove_wait(wait.number);
     }

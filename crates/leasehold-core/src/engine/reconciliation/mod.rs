@@ -58,6 +58,8 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::{EnqueueStatus, Entry, Queue};
 use crate::contract::session::{OwnEntry, Session};
+use crate::engine::Engine;
+use crate::observability::{self, Origin};
 use crate::util::sync::Mutex;
 
 /// If more entries than this need to be read from a queue, we list the whole queue instead.
@@ -81,6 +83,7 @@ pub(crate) struct Reconciler {
     expected: Arc<ExpectedState>,
     request_timeout: Duration,
     abandon: CancellationToken,
+    origin: Origin,
     /// The held entry that the rotation read last.
     last_read_hold: Mutex<Option<AttemptId>>,
 }
@@ -90,18 +93,22 @@ pub(crate) struct Reconciler {
 struct QueuePlan<'a> {
     /// The waiters to wake without a read.
     outdated: Vec<&'a Wait>,
+    /// The waiters whose entry is known to have changed.
+    changed: Vec<&'a Wait>,
     /// The waiters to wake if their entry differs.
     to_compare: Vec<(&'a Wait, &'a SeenEntry)>,
 }
 
 impl Reconciler {
-    pub(crate) fn new(
-        session: Arc<dyn Session>,
-        expected: Arc<ExpectedState>,
-        request_timeout: Duration,
-        abandon: CancellationToken,
-    ) -> Self {
-        Self { session, expected, request_timeout, abandon, last_read_hold: Mutex::default() }
+    pub(crate) fn new(engine: &Engine, session: Arc<dyn Session>, expected: Arc<ExpectedState>) -> Self {
+        Self {
+            session,
+            expected,
+            request_timeout: engine.request_timeout,
+            abandon: engine.abandon.clone(),
+            origin: engine.origin(),
+            last_read_hold: Mutex::default(),
+        }
     }
 
     /// Runs until the session is lost or a shutdown abandons it.
@@ -210,7 +217,7 @@ impl Reconciler {
                 Some(existing) if is_owned && existing.contains(&seen.attempt) => {
                     on_listed.entry(seen.attempt).or_default().push((wait, seen));
                 }
-                Some(_) if is_owned => plans.entry(&*wait.path).or_default().outdated.push(wait),
+                Some(_) if is_owned => plans.entry(&*wait.path).or_default().changed.push(wait),
                 _ => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
             }
         }
@@ -261,16 +268,22 @@ impl Reconciler {
 
     async fn compare_queue(&self, path: &KeyPath, plan: QueuePlan<'_>) -> Result<(), BackendError> {
         let queue = self.session.queue(path);
-        let QueuePlan { mut outdated, to_compare } = plan;
+        let QueuePlan { mut outdated, mut changed, to_compare } = plan;
 
         let attempts = to_compare.iter().map(|(_, seen)| seen.attempt).collect();
         let found = read_entries(&*queue, attempts).await;
         if let Ok(found) = &found {
             let differs =
                 |seen: &SeenEntry| !found.get(&seen.attempt).is_some_and(|entry| seen.matches(entry));
-            outdated.extend(to_compare.into_iter().filter(|(_, seen)| differs(seen)).map(|(wait, _)| wait));
+            changed.extend(to_compare.into_iter().filter(|(_, seen)| differs(seen)).map(|(wait, _)| wait));
         }
 
+        // Check before reloading, which may make the backend wake the waiters.
+        if changed.iter().any(|wait| self.expected.is_waiting(wait)) {
+            observability::change_reconciled(self.origin, path);
+        }
+
+        outdated.extend(changed);
         if !outdated.is_empty() {
             self.reload_and_wake(queue.reload(), outdated).await;
         }
