@@ -78,6 +78,14 @@ no_crypto_provider() {
     fi
 }
 
+# ring can't connect to `etcd --auto-tls`. The tests wouldn't notice, because they enable all
+# features.
+cli_uses_aws_lc() {
+    local features
+    features=$(cargo tree --locked --package leasehold-cli --edges normal --prefix none --format '{p} {f}' | grep '^leasehold-tls ')
+    [[ $features == *aws-lc-rs* ]] || { echo "the default CLI does not use aws-lc-rs: $features" >&2; return 1; }
+}
+
 # A program fails to build if two crates select different versions.
 no_kubernetes_version() {
     local features
@@ -115,6 +123,7 @@ manifests() {
     single_msrv
     no_client_by_default
     no_crypto_provider
+    cli_uses_aws_lc
     no_kubernetes_version
     small_quickstart
     no_hidden_tests

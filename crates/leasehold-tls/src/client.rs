@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
 use crate::certificates::{Certificates, invalid};
@@ -191,12 +192,23 @@ impl TlsClient {
             TlsErrorKind::ClientCertificateRequired => {
                 error.with_remedy(kind.backend_kind(), "set the tls_cert and tls_key URL options")
             }
+            TlsErrorKind::HandshakeRefused if !self.supports_p521() => error.with_remedy(
+                kind.backend_kind(),
+                "if the server has a P-521 key (etcd --auto-tls), use aws-lc-rs instead of ring; \
+                 otherwise, check the tls_cert and tls_key URL options",
+            ),
             TlsErrorKind::HandshakeRefused if !self.tls.has_identity() => error.with_remedy(
                 kind.backend_kind(),
                 "if the server requires a certificate, set the tls_cert and tls_key URL options",
             ),
             _ => error,
         }
+    }
+
+    /// Returns `true` if the crypto provider can verify a server that has a P-521 key.
+    fn supports_p521(&self) -> bool {
+        let algorithms = self.current.lock().config.crypto_provider().signature_verification_algorithms;
+        algorithms.supported_schemes().contains(&SignatureScheme::ECDSA_NISTP521_SHA512)
     }
 
     /// Connects to all `endpoints` and checks for TLS errors. If several endpoints have a TLS
