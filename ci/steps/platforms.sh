@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Type-checks the published libraries for macOS and Windows, the CLI and tests for macOS, and some
-# tests for Windows. Nothing is linked or run. Requires rustup.
+# tests for Windows. The only test that runs is one for file identities on musl. Requires rustup.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -31,3 +31,9 @@ TARGET_CC=true TARGET_AR=true cargo check "${without_tools[@]}" --tests --target
     --config="target.aarch64-apple-darwin.aws_lc_$aws_lc."{'include=""','rustc-cfg=["universal"]'}
 # The tests that the workflow's Windows job runs.
 cargo check --locked --package=leasehold-{memory,engine-tests} --tests --target x86_64-pc-windows-gnu
+
+# The standard library can't read a file's creation time on musl.
+musl=$(uname -m)-unknown-linux-musl
+rustup target add "$musl"
+cargo test --locked --package leasehold-core --lib --target "$musl" -- file_lock::tests::identity |
+    awk '{ print } /^test result: ok. 1 passed/ { has_run = 1 } END { exit !has_run }'

@@ -20,22 +20,62 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 /// Identifies a file on its device by inode number and creation time. The creation time is needed
-/// because inode numbers are reused.
+/// because inode numbers are reused, and counts as zero if the file system doesn't record it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileId(u64, u128);
 
 impl FileId {
-    /// Returns the identity of the file that `metadata` describes.
-    pub fn of(metadata: &Metadata) -> Self {
-        let created = metadata.created().unwrap_or(UNIX_EPOCH);
-        let since_epoch = created.duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self(metadata.ino(), since_epoch.as_nanos())
+    /// Returns the identity of an open file.
+    ///
+    /// # Errors
+    /// Returns any error reported by the operating system.
+    pub fn of(file: &File) -> io::Result<Self> {
+        #[cfg(target_os = "linux")]
+        if let Some(found) = Self::from_statx(file, Path::new(""), rustix::fs::AtFlags::EMPTY_PATH) {
+            return found;
+        }
+
+        Ok(Self::from_metadata(&file.metadata()?))
     }
 
     /// Returns the identity of the file at `path`, or `None` on error.
+    ///
+    /// This doesn't open the file, because closing it again would release any POSIX locks that the
+    /// process holds on it, such as SQLite's.
     pub fn at(path: &Path) -> Option<Self> {
+        #[cfg(target_os = "linux")]
+        if let Some(found) = Self::from_statx(rustix::fs::CWD, path, rustix::fs::AtFlags::empty()) {
+            return found.ok();
+        }
+
         let metadata = path.metadata().ok()?;
-        Some(Self::of(&metadata))
+        Some(Self::from_metadata(&metadata))
+    }
+
+    /// Asks the kernel directly, because [`Metadata::created`] always fails on musl. Returns `None`
+    /// if `statx` is unavailable.
+    #[cfg(target_os = "linux")]
+    fn from_statx(directory: impl AsFd, path: &Path, flags: rustix::fs::AtFlags) -> Option<io::Result<Self>> {
+        use rustix::fs::{StatxFlags, statx};
+
+        let found = match statx(directory, path, flags, StatxFlags::INO | StatxFlags::BTIME) {
+            Ok(found) => found,
+            Err(rustix::io::Errno::NOSYS) => return None,
+            Err(error) => return Some(Err(error.into())),
+        };
+
+        let is_recorded = found.stx_mask & StatxFlags::BTIME.bits() != 0;
+        let created = match u64::try_from(found.stx_btime.tv_sec) {
+            Ok(seconds) if is_recorded => std::time::Duration::new(seconds, found.stx_btime.tv_nsec),
+            _ => std::time::Duration::ZERO,
+        };
+        Some(Ok(Self(found.stx_ino, created.as_nanos())))
+    }
+
+    fn from_metadata(metadata: &Metadata) -> Self {
+        let created = metadata.created().unwrap_or(UNIX_EPOCH);
+        let since_epoch = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self(metadata.ino(), since_epoch.as_nanos())
     }
 }
 
@@ -111,4 +151,37 @@ pub fn remote_file_system(path: &Path) -> io::Result<Option<&'static str>> {
 
     #[allow(unreachable_code, reason = "reached on other systems")]
     path.metadata().map(|_| Some("unknown"))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::unix::fs::symlink;
+    use std::process::Command;
+
+    use super::*;
+
+    /// `ci/steps/platforms.sh` also runs this test on musl.
+    #[test]
+    fn identity_is_the_inode_and_creation_time_that_stat_reports() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
+        let link = folder.path().join("link");
+        let file = File::create(&path).unwrap();
+        symlink(&path, &link).unwrap();
+
+        let stat = Command::new("stat").env("LC_ALL", "C").arg("--printf=%i %.9W").arg(&path).output();
+        let printed = String::from_utf8(stat.unwrap().stdout).unwrap();
+        let (inode, created) = printed.split_once(' ').unwrap();
+        let expected = FileId(inode.parse().unwrap(), created.replace('.', "").parse().unwrap());
+
+        assert_eq!(FileId::of(&file).unwrap(), expected);
+        assert_eq!(FileId::at(&path), Some(expected));
+        assert_eq!(FileId::at(&link), Some(expected));
+        assert_eq!(FileId::at(&folder.path().join("missing")), None);
+
+        // Earlier versions stored this identity.
+        if cfg!(target_env = "gnu") {
+            assert_eq!(FileId::from_metadata(&file.metadata().unwrap()), expected);
+        }
+    }
 }

@@ -21,7 +21,7 @@
 //!    A long read by another program makes that impossible, in which case the writer soon gives up
 //!    until the log has grown further.
 
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
@@ -102,6 +102,7 @@ impl DatabaseFile {
         let real = path.canonicalize()?;
         location::check_file(&real, Access::WRITE_OK)?;
         location::check_directory(real.parent().unwrap_or(&real), Access::WRITE_OK)?;
+        let found_id = FileId::at(&real);
         let found = real.metadata()?;
         if found.len() > 0 {
             check_ours(&real)?;
@@ -151,7 +152,7 @@ impl DatabaseFile {
             checked_at: None,
         };
         match *file.identity {
-            [Some(main), Some(log), Some(_)] if main == FileId::of(&found) => {
+            [Some(main), Some(log), Some(_)] if Some(main) == found_id => {
                 file.sessions.record_log(log, main)?;
             }
             _ => return Err(Failure::Busy),
@@ -196,7 +197,7 @@ impl DatabaseFile {
     /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
     pub(super) fn check_not_replaced(&mut self) -> Result<()> {
         let main = self.paths[MAIN].metadata().map_err(|_| Failure::SessionEnded)?;
-        let present = [Some(FileId::of(&main)), FileId::at(&self.paths[LOG]), FileId::at(&self.paths[INDEX])];
+        let present = self.paths.each_ref().map(|path| FileId::at(path));
         if present != *self.identity {
             return Err(Failure::SessionEnded);
         }
@@ -341,12 +342,12 @@ fn is_ours(path: &Path) -> Result<bool> {
 
 /// A log that was copied along with its database is a different file, so it is kept.
 fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
-    let main: Metadata = main.metadata()?;
+    let is_empty = main.metadata()?.len() == 0;
+    let main = FileId::at(main).ok_or(Failure::Busy)?;
     // A reader may have left an empty log.
     let is_of_a_reader =
         !index.exists() && log.metadata().is_ok_and(|log| log.len() == 0 && !sessions.is_trusted(&log));
-    let is_stale =
-        |log| main.len() == 0 || is_of_a_reader || sessions.is_log_of_another_file(log, FileId::of(&main));
+    let is_stale = |log| is_empty || is_of_a_reader || sessions.is_log_of_another_file(log, main);
     if let Some(log) = FileId::at(log)
         && !is_stale(log)
     {

@@ -151,7 +151,7 @@ impl SessionFiles {
             return FileLockState::Locked;
         }
 
-        let is_same_file = file.metadata().is_ok_and(|found| FileId::of(&found).to_string() == lock_file);
+        let is_same_file = FileId::of(&file).is_ok_and(|found| found.to_string() == lock_file);
         if is_same_file { FileLockState::Released } else { FileLockState::Unknown }
     }
 

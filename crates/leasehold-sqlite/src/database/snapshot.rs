@@ -44,6 +44,7 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
     location::check_file(&real, Access::READ_OK)?;
     location::check_directory(real.parent().unwrap_or(&real), Access::EXEC_OK)?;
     let database = real.metadata()?;
+    let database_id = FileId::at(&real).ok_or(Failure::Busy)?;
     if database.len() == 0 {
         return Ok(T::default());
     }
@@ -52,7 +53,7 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
     let paths = ["", "-wal", "-shm"].map(|suffix| with_suffix(&real, suffix));
     let before = register_open(&paths);
 
-    let is_current = |log| !sessions.is_log_of_another_file(log, FileId::of(&sessions.database));
+    let is_current = |log| !sessions.is_log_of_another_file(log, database_id);
     let is_in_use = || before[INDEX].is_some() || paths[LOG].metadata().is_ok_and(|log| log.len() > 0);
     let has_log = before[LOG].is_some_and(is_current) && is_in_use();
     let may_write = location::check_file(&real, Access::WRITE_OK).is_ok();

@@ -91,7 +91,7 @@ impl Transaction<'_> {
         let files = self.sessions.create_for(self.session)?;
 
         let ttl = ttl.as_millis() as i64;
-        let lock_file = FileId::of(&files.lock.metadata()?).to_string();
+        let lock_file = FileId::of(&files.lock)?.to_string();
         self.execute(
             "INSERT INTO sessions VALUES (?, ?, ?, ?)",
             (self.session, ttl, self.now() + ttl, lock_file),

@@ -259,7 +259,7 @@ impl Directory {
     /// Returns the prefix that the line in `file` must start with.
     fn identity(&self, id: &str, file: &File) -> io::Result<String> {
         let metadata = file.metadata()?;
-        Ok(format!("{FORMAT} {id} {} {} {}", self.boot, metadata.dev(), FileId::of(&metadata)))
+        Ok(format!("{FORMAT} {id} {} {} {}", self.boot, metadata.dev(), FileId::of(file)?))
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
