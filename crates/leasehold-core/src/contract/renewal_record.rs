@@ -201,8 +201,10 @@ fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
         return true;
     }
 
-    // Some client crates keep only the text of the system's error.
-    error.to_string().to_lowercase().contains("connection refused")
+    // Some client crates keep only the text of the system's error. Windows translates that text, so
+    // look for the number of WSAECONNREFUSED too.
+    let text = error.to_string().to_lowercase();
+    text.contains("connection refused") || text.contains("(os error 10061)")
 }
 
 #[cfg(test)]
@@ -242,6 +244,17 @@ mod tests {
         }
 
         record.explain(LossReason::DeadlinePassed, now, start + ttl)
+    }
+
+    #[test]
+    fn windows_errors_are_recognised_in_any_language() {
+        for (text, cause) in [
+            ("the target machine actively refused it. (os error 10061)", LossCause::ConnectionRefused),
+            ("Verbindung verweigert. (os error 10061)", LossCause::ConnectionRefused),
+            ("127.0.0.1:10061: Zeitüberschreitung. (os error 10060)", LossCause::NoAnswer),
+        ] {
+            assert_eq!(cause_of(&BackendError::new(Unavailable, text)), cause, "{text}");
+        }
     }
 
     #[test]
