@@ -101,6 +101,40 @@ async fn reports_a_url_that_mixes_two_clusters() {
     assert_eq!(count(&findings, "server", "problem", "not all servers in the URL"), 2, "{findings:?}");
 }
 
+/// Makes etcd grant a TTL of at least 5 s.
+fn slow_elections() -> ServerOptions {
+    ServerOptions::default().arg("--election-timeout=3000")
+}
+
+async fn election_warnings(endpoints: &[String], ttl: &str) -> Vec<Value> {
+    let url = format!("etcd://{}/doctor?connect_timeout=20s", endpoints.join(","));
+    let (mut findings, _) = run_doctor(&url, &["--ttl", ttl]).await;
+    assert_eq!(count(&findings, "reach", "ok", ""), 1, "{findings:?}");
+
+    findings.retain(|finding| finding["check"] == "ttl" && finding["severity"] == "warning");
+    findings
+}
+
+#[tokio::test]
+async fn warns_if_the_ttl_is_too_short_for_an_etcd_election() {
+    let cluster = EtcdCluster::start(slow_elections()).await;
+
+    let warnings = election_warnings(&cluster.endpoints(), "15s").await;
+
+    assert_eq!(count(&warnings, "ttl", "warning", "elects a new leader"), 1, "{warnings:?}");
+    assert!(warnings[0]["remedy"].as_str().unwrap().contains("20s"), "{warnings:?}");
+    assert_eq!(election_warnings(&cluster.endpoints(), "18s").await, Vec::<Value>::new());
+}
+
+#[tokio::test]
+async fn does_not_warn_about_elections_on_a_single_etcd_member_or_with_the_default_timeout() {
+    let server = EtcdServer::start(slow_elections()).await;
+    assert_eq!(election_warnings(&[server.endpoint()], "15s").await, Vec::<Value>::new());
+
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    assert_eq!(election_warnings(&cluster.endpoints(), "4s").await, Vec::<Value>::new());
+}
+
 #[tokio::test]
 async fn reports_healthy_zookeeper_and_capped_ttl() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;

@@ -26,6 +26,9 @@ use crate::warnings;
 /// A smaller clock skew does not matter for displayed times.
 const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// The shortest TTL that etcd grants with its default settings.
+const USUAL_MIN_ETCD_TTL: Duration = Duration::from_secs(2);
+
 /// Check the service for problems and suggest fixes
 ///
 /// Checks the connection, the servers' versions, known bugs and guarantees, the granted TTL, and
@@ -113,6 +116,7 @@ async fn run_checks(
     report_capabilities(&coordinator, findings)?;
     report_ttl(&coordinator, findings)?;
     report_ensemble_ttl(&coordinator, servers, findings)?;
+    report_election_timeout(&coordinator, servers, sessions, findings).await?;
     report_setup(&status.warnings, servers, findings)?;
 
     let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
@@ -260,6 +264,46 @@ fn report_ensemble_ttl(
     let what = format!("with a TTL of {granted:?}, every lock may be lost if the leader's machine dies");
     let remedy =
         format!("use a TTL of three times syncLimit × tickTime, which is {needed:?} with the usual settings");
+    findings.report("ttl", &Finding::new(Severity::Warning, what, remedy))
+}
+
+/// Warns if the TTL is shorter than six of an etcd cluster's election timeouts.
+///
+/// etcd doesn't report that setting, but the shortest TTL it grants is 1.5 election timeouts,
+/// rounded up to whole seconds.
+async fn report_election_timeout(
+    coordinator: &Coordinator,
+    servers: &[ServerReport],
+    sessions: &mut Sessions,
+    findings: &mut Findings,
+) -> Result<(), CliError> {
+    let has_peers = |server: &ServerReport| match &server.role {
+        Some(role) => role != "leader",
+        None => servers.len() > 1,
+    };
+    if coordinator.backend_name() != "etcd" || !servers.iter().any(has_peers) {
+        return Ok(());
+    }
+
+    // If the service is unhealthy, the remaining checks will say so.
+    let probe = sessions.open(coordinator.to_builder().ttl(USUAL_MIN_ETCD_TTL)).await;
+    let Ok(probe) = probe else { return Ok(()) };
+    let Some(shortest) = probe.status().borrow().ttl else { return Ok(()) };
+    let Some(granted) = coordinator.status().borrow().ttl else { return Ok(()) };
+
+    // The election timeout may be much shorter if etcd granted the probe's TTL.
+    if shortest <= USUAL_MIN_ETCD_TTL {
+        return Ok(());
+    }
+
+    // Allow for the rounding, so that exactly six election timeouts are enough.
+    let too_short = (shortest - Duration::from_secs(1)) * 4;
+    if granted > too_short {
+        return Ok(());
+    }
+
+    let what = format!("with a TTL of {granted:?}, every lock may be lost while etcd elects a new leader");
+    let remedy = format!("use a TTL of six election timeouts, which is about {:?} here", shortest * 4);
     findings.report("ttl", &Finding::new(Severity::Warning, what, remedy))
 }
 
