@@ -89,7 +89,8 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
         BackendErrorKind::Unauthenticated => {
             let message = format!("{what}: ZooKeeper rejected the credentials");
             let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
-                          and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false";
+                          and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false; \
+                          URLs don't support Kerberos";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
         BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper denied permission"),

@@ -15,7 +15,8 @@ use crate::config::{DEFAULT_PORT, ZooKeeperConfig, invalid};
 ///   namespace, not a chroot. If your URL has a path and you share locks with Curator or kazoo, you
 ///   must set `root` explicitly. Use `root=/` if you don't want a chroot.
 /// - `tick` is the ensemble's `tickTime`.
-/// - `auth=sasl` uses SASL instead of the digest scheme, and requires the `sasl` feature.
+/// - `auth=sasl` uses SASL DIGEST-MD5 instead of the digest scheme, and requires the `sasl`
+///   feature. URLs don't support Kerberos.
 /// - `share=SCHEME:ID` gives another user access to new nodes, and can be repeated.
 ///   `share=everybody` gives access to all clients.
 #[derive(Debug, Clone, Copy, Default)]
@@ -34,6 +35,11 @@ impl Scheme for ZooKeeperScheme {
         let mut config = ZooKeeperConfig::new(url.hosts_with_port(DEFAULT_PORT)?);
 
         let auth = url.take_option("auth");
+        if matches!(auth.as_deref(), Some("kerberos" | "gssapi")) {
+            let message = "URLs don't support Kerberos; see \"Kerberos\" on the guide's ZooKeeper page";
+            return Err(invalid(message.into()));
+        }
+
         let user = url.user_and_password()?;
         config = match (auth.as_deref(), user) {
             (None, None) => config,

@@ -237,9 +237,22 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     let anybody = connect(&format!("zookeeper://{}/open?tick=500ms", server.endpoint())).await;
     anybody.mutex("a").lock().await.unwrap().release().await.unwrap();
 
-    for wrong in ["share=nobody", "share=x509:", "auth=kerberos"] {
+    for wrong in ["share=nobody", "share=x509:", "auth=unknown"] {
         let error = leasehold::builder(format!("zookeeper://a:b@c?{wrong}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{wrong}: {error}");
+    }
+}
+
+#[test]
+fn kerberos_in_a_url_is_rejected_with_a_pointer_to_the_guide() {
+    for url in
+        ["zookeeper://c?auth=kerberos", "zookeeper://a:b@c?auth=kerberos", "zookeeper://a@c?auth=gssapi"]
+    {
+        let error = leasehold::builder(url).map(drop).unwrap_err();
+
+        let message = error.to_string();
+        assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{url}: {message}");
+        assert!(message.contains("don't support Kerberos") && message.contains("guide"), "{url}: {message}");
     }
 }
 
