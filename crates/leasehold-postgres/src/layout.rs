@@ -59,7 +59,7 @@ pub(crate) async fn ensure_layout(
     let endpoint = connection.destination.dialer.endpoint();
     let writes = !connection.destination.is_read_only;
 
-    let call = Call::read(WHAT, SERVER_QUERY.to_owned());
+    let call = Call::repeatable(WHAT, SERVER_QUERY.to_owned());
     let server = connection.run_until(deadline, &call).await?.pop().ok_or_else(|| corrupt(WHAT))?;
 
     let has_synchronous_standby = server.get(STANDBY_NAMES_COLUMN) != Some("");
@@ -108,7 +108,7 @@ async fn create_schema(
     }
 
     let remedy = "have the database's owner run the output of `leasehold schema --grant ROLE`";
-    let call = Call::read("creating the schema", schema::creation_sql());
+    let call = Call::repeatable("creating the schema", schema::creation_sql());
     let created = connection.run_until(deadline, &call).await;
     created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
     Ok(())
@@ -117,7 +117,8 @@ async fn create_schema(
 /// Checks the layout version. If none is stored yet, stores it unless the connection is read-only.
 async fn check_version(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
     let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
-    let mut versions = connection.run_until(deadline, &Call::read("checking the layout", query)).await?;
+    let mut versions =
+        connection.run_until(deadline, &Call::repeatable("checking the layout", query)).await?;
 
     if versions.is_empty() {
         if connection.destination.is_read_only {
@@ -125,7 +126,7 @@ async fn check_version(connection: &Connection, deadline: Instant) -> Result<(),
         }
 
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
-        let call = Call::read("completing the layout", insert.to_owned());
+        let call = Call::repeatable("completing the layout", insert.to_owned());
         versions = connection.run_until(deadline, &call).await?;
     }
 

@@ -43,7 +43,10 @@ pub enum BackendErrorKind {
 /// The effect of a request, which determines how to handle a lost reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Idempotency {
-    /// The request changes nothing.
+    /// The request is safe to repeat, and the caller doesn't need to know whether it was applied.
+    ///
+    /// Besides reads, this covers housekeeping writes, such as creating a schema, opening or
+    /// renewing a session, and removing expired entries.
     ReadOnly,
     /// The request changes data, and the caller retries it until a reply arrives.
     Idempotent,

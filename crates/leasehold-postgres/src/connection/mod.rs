@@ -64,11 +64,13 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Creates a request whose effects don't matter if the reply is lost.
-    pub(crate) fn read(what: &'static str, statements: String) -> Self {
+    /// Creates a request that is safe to repeat if the reply is lost: either a read or a
+    /// housekeeping write, such as a renewal.
+    pub(crate) fn repeatable(what: &'static str, statements: String) -> Self {
         Self { what, idempotency: Idempotency::ReadOnly, statements }
     }
 
+    /// Creates a request whose outcome is indeterminate if the reply is lost.
     pub(crate) fn write(what: &'static str, statements: String) -> Self {
         Self { what, idempotency: Idempotency::AtMostOnce, statements }
     }
@@ -279,7 +281,7 @@ impl Connection {
     /// Returns the current connection once it has answered all earlier requests.
     async fn wait_recovered(&self) -> Option<Arc<ServerConnection>> {
         let server = self.current_server()?;
-        self.exchange(&server, &Call::read("probe", "SELECT".to_owned())).await.ok()?;
+        self.exchange(&server, &Call::repeatable("probe", "SELECT".to_owned())).await.ok()?;
         Some(server)
     }
 

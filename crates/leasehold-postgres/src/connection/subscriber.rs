@@ -50,7 +50,7 @@ impl PostgresSubscriber {
             return Ok(());
         }
 
-        let call = Call::read(WHAT, format!("SET LOCAL synchronous_commit = off; {statements}"));
+        let call = Call::repeatable(WHAT, format!("SET LOCAL synchronous_commit = off; {statements}"));
         self.connection.run_on(server, self.connection.deadline(), &call).await.map(drop)
     }
 }

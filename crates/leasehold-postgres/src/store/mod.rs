@@ -130,7 +130,7 @@ impl PostgresStore {
     /// Removes a batch of the queue's expired entries. Returns `true` if there were any.
     async fn sweep_queue(&self, queue: &KeyPath) -> Result<bool, BackendError> {
         let statement = sql!("SELECT leasehold.sweep_queue({}, {})", queue, self.batcher.hint(queue));
-        let call = Call::read("removing expired entries", statement);
+        let call = Call::repeatable("removing expired entries", statement);
         let reply = self.requests.call(&call).await?;
         Ok(reply.is_true())
     }
@@ -181,7 +181,7 @@ impl PostgresStore {
             register,
             write_id
         );
-        let call = Call::read("checking a write", statement);
+        let call = Call::repeatable("checking a write", statement);
 
         let rows = self.requests.run_until(deadline, &call).await.ok()?;
         rows.first()?.get(0)?.parse().ok()
@@ -198,14 +198,15 @@ impl Store for PostgresStore {
     async fn open(&self) -> Result<(), BackendError> {
         let Destination { ttl, connect_timeout, .. } = *self.requests.destination;
         let statement = sql!("SELECT leasehold.open_session({}, {})", self.id, ttl.as_millis() as u64);
-        let call = Call::read("opening a session", statement);
+        let call = Call::repeatable("opening a session", statement);
 
         let rows = self.requests.run_until(Instant::now() + connect_timeout, &call).await?;
         Reply::of_call(call.what, &rows).map(drop)
     }
 
     async fn renew(&self) -> Result<(), BackendError> {
-        let call = Call::read("renewing the session", sql!("SELECT leasehold.renew_session({})", self.id));
+        let call =
+            Call::repeatable("renewing the session", sql!("SELECT leasehold.renew_session({})", self.id));
         let (connection, server) = match self.renewals.server_for_renewal(call.what).await {
             Ok(server) => (&self.renewals, server),
             Err(error) => (&self.requests, self.requests.current_server().ok_or(error)?),
@@ -236,7 +237,7 @@ impl Store for PostgresStore {
             is_awaited,
             self.id
         );
-        let call = Call::read("removing expired sessions", statement);
+        let call = Call::repeatable("removing expired sessions", statement);
 
         loop {
             let reply = self.requests.call(&call).await?;
@@ -364,7 +365,7 @@ impl Store for PostgresStore {
         let only_own = scope == ReplicaScope::Own;
         let hint = self.batcher.hint(queue);
         let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
-        let call = Call::read("listing a queue", statement);
+        let call = Call::repeatable("listing a queue", statement);
 
         loop {
             let reply = self.requests.call(&call).await?;
@@ -415,7 +416,7 @@ impl Store for PostgresStore {
         let statement =
             sql!("SELECT leasehold.confirm_grant({}, {}, {})", queue, attempt, self.batcher.hint(queue));
         Some(Box::pin(async move {
-            let reply = self.requests.call(&Call::read("confirming a grant", statement)).await?;
+            let reply = self.requests.call(&Call::repeatable("confirming a grant", statement)).await?;
             Ok(reply.listing()?.iter().map(|listed| listed.contender).collect())
         }))
     }
@@ -426,7 +427,7 @@ impl Store for PostgresStore {
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let statement = sql!("SELECT queue, attempt FROM leasehold.entries WHERE session = {}", self.id);
-        let rows = self.requests.run(&Call::read("listing the session's entries", statement)).await?;
+        let rows = self.requests.run(&Call::repeatable("listing the session's entries", statement)).await?;
 
         let entries = rows.iter().filter_map(|row| {
             let queue = KeyPath::parse_queue(&self.reader.namespace, row.get(0)?)?;
@@ -493,7 +494,8 @@ impl Store for PostgresStore {
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {
-        let call = Call::read("waiting for a register", sql!("SELECT leasehold.load_register({})", register));
+        let call =
+            Call::repeatable("waiting for a register", sql!("SELECT leasehold.load_register({})", register));
         let reply = self.requests.call(&call).await?;
         Ok(RegisterState { version: reply.number(1)?, revision: reply.number(2)? })
     }

@@ -50,7 +50,8 @@ impl PostgresReader {
         what: &'static str,
         conditions: String,
     ) -> Result<Vec<Entry>, BackendError> {
-        let rows = self.requests.run(&Call::read(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
+        let rows =
+            self.requests.run(&Call::repeatable(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
         rows.iter().map(|row| reply::parse_entry(row).ok_or_else(|| corrupt(what))).collect()
     }
 
@@ -62,7 +63,7 @@ impl PostgresReader {
         query: impl FnOnce(&str) -> String,
     ) -> Result<Vec<String>, BackendError> {
         let prefix = KeyPath::prefix(&self.namespace, kind);
-        let rows = self.requests.run(&Call::read(what, query(&prefix))).await?;
+        let rows = self.requests.run(&Call::repeatable(what, query(&prefix))).await?;
         Ok(rows.iter().filter_map(|row| Some(row.get(0)?.strip_prefix(&prefix)?.to_owned())).collect())
     }
 
@@ -130,7 +131,7 @@ impl Reader for PostgresReader {
         const WHAT: &str = "reading a register";
         let statement =
             sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
-        let rows = self.requests.run(&Call::read(WHAT, statement)).await?;
+        let rows = self.requests.run(&Call::repeatable(WHAT, statement)).await?;
 
         let Some(row) = rows.first() else { return Ok(None) };
         let value = reply::parse_register(row).ok_or_else(|| corrupt(WHAT))?;
