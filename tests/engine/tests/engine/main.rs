@@ -2,6 +2,7 @@
 //! in tests of threads.
 
 mod backlog;
+mod cold_cache;
 mod costs;
 mod deadlocks;
 mod double_barrier;
