@@ -135,6 +135,17 @@ async fn contention_between_child_processes_is_not_a_deadlock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn why_mentions_that_a_copied_entry_never_expires() {
+    let (_server, url) = &start_redis().await;
+    let job = Job::new("echo ready; sleep 100");
+    let _run = job.start(url, "run held", 1).await;
+
+    let verdict = text(&output(url, &["why", "held"]).await.stdout);
+
+    assert!(verdict.contains("copied") && verdict.contains("force-release"), "{verdict}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_and_timeout_messages_identify_the_holder() {
     let (_server, url) = &start_redis().await;
     let (holder, _) = spawn_holder(url, "a", &["--purpose", "import", "--ttl", "10m"]).await;
