@@ -107,8 +107,8 @@ fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
             "a process is waiting for its own lock: either its tasks are taking turns, or one task \
              has locked twice"
         } else {
-            "the last holder in each chain is still working, is hanging, or died less than a TTL \
-             ago; an entry that was copied from another cluster never expires and needs force-release"
+            "the last holder in each chain is still working, is hanging, or died recently; an entry \
+             copied from another etcd or ZooKeeper cluster never expires and needs force-release"
         };
         return format!("no deadlock found; {hint}\n");
     };
