@@ -1,6 +1,8 @@
 //! TLS with ring. This is a separate binary because the installed provider is global, and a build
 //! with all features would otherwise prefer aws-lc-rs.
 
+#![cfg(target_os = "linux")]
+
 use leasehold_fixtures::certificates::{Authority, LOCAL_HOSTS};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ServerTls};
 
