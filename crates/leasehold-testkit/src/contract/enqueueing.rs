@@ -59,6 +59,53 @@ pub(super) async fn enqueue_is_idempotent(fixture: Fixture) {
     assert_eq!(client.attempts().await, [first, second, racing]);
 }
 
+/// The engine grants a lock on the basis of any contenders in the reply to an enqueue.
+#[track_caller]
+fn assert_does_not_hide(reply: &EnqueueOutcome, holder: AttemptId) {
+    let EnqueueOutcome::Placed { contenders, .. } = reply else { panic!("not placed: {reply:?}") };
+    if let Some(contenders) = contenders {
+        assert!(contenders.get(holder).is_some(), "the reply must include the holder: {reply:?}");
+    }
+}
+
+/// Each session takes a turn as the waiter, because a service may sort its keys by session.
+pub(super) async fn a_repeated_enqueue_does_not_hide_another_sessions_entry(fixture: Fixture) {
+    let one = fixture.session().await;
+    let other = fixture.session().await;
+
+    for (name, holding, waiting) in [("a", &one, &other), ("b", &other, &one)] {
+        let path = fixture.path(name);
+        let holder = QueueClient::new(holding.clone(), &path).enqueue_new().await;
+        let client = QueueClient::new(waiting.clone(), &path);
+        let waiter = client.enqueue_new().await;
+
+        let reply = client.try_enqueue(entry(waiter, Mode::Exclusive)).await.expect("placed");
+
+        assert_does_not_hide(&reply, holder);
+    }
+}
+
+/// A backend that batches concurrent requests must give each one its own outcome.
+pub(super) async fn concurrent_enqueues_on_busy_queues_do_not_hide_their_holders(fixture: Fixture) {
+    const QUEUES: usize = 24;
+    let holding = fixture.session().await;
+    let waiting = fixture.session().await;
+
+    let mut queues = Vec::new();
+    for number in 0..QUEUES {
+        let path = fixture.path(&number.to_string());
+        let holder = QueueClient::new(holding.clone(), &path).enqueue_new().await;
+        queues.push((QueueClient::new(waiting.clone(), &path), holder));
+    }
+
+    let enqueues = queues.iter().map(|(client, _)| client.try_enqueue(entry(new_attempt(), Mode::Exclusive)));
+    let replies = join_all(enqueues).await;
+
+    for (reply, (_, holder)) in replies.into_iter().zip(&queues) {
+        assert_does_not_hide(&reply.expect("placed"), *holder);
+    }
+}
+
 pub(super) async fn order_numbers_increase_across_removals_and_sessions(fixture: Fixture) {
     let mut client = fixture.client().await;
     let mut last = 0;

@@ -119,6 +119,8 @@ table! {
     races::a_stalled_guarded_write_is_not_applied_after_the_hold_ends "Session 6"
     enqueueing::enqueue_appends_to_the_queue "Queue 1"
     enqueueing::enqueue_is_idempotent "Queue 1"
+    enqueueing::a_repeated_enqueue_does_not_hide_another_sessions_entry "Queue 1"
+    enqueueing::concurrent_enqueues_on_busy_queues_do_not_hide_their_holders "Queue 1"
     enqueueing::order_numbers_increase_across_removals_and_sessions "Queue 1"
     enqueueing::enqueue_if_free_leaves_a_busy_queue_unchanged "Queue 2"
     enqueueing::enqueue_if_free_admits_only_compatible_modes "Queue 2"
