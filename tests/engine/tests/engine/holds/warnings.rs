@@ -40,7 +40,9 @@ async fn multi_lock_warns_when_any_member_is_about_to_expire() {
     let cut = connect_via(&backend).await;
     let guard =
         MultiLock::new().member("a", healthy.mutex("a")).member("b", cut.mutex("b")).lock().await.unwrap();
+
     backend.cut();
-    guard.expiring(secs(1)).await;
+    timeout(TTL, guard.expiring(secs(1))).await.expect("the warning comes before the deadline");
+
     assert!(guard.is_held());
 }
