@@ -223,3 +223,30 @@ fn time_to_give_up(
         Some(start) => state.late_after(start.min(state.next), now),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::contract::key_path::KeyKind;
+    use crate::engine::fake_backend::FakeBackend;
+
+    /// The hold doesn't end until its own task runs, so the term may still believe that it leads.
+    #[tokio::test(start_paused = true)]
+    async fn a_term_that_was_given_up_cannot_begin_work() {
+        let register = KeyHandle::new(FakeBackend::new().coordinator().await, KeyKind::Register, "job");
+        let end_hold = CancellationToken::new();
+        let watchdog = PollWatchdog::start(&register, Duration::MAX, end_hold.clone());
+
+        // The term is woken after a second, but never polled again.
+        let mut term = pin!(sleep(Duration::from_secs(1)));
+        assert_eq!(watchdog.observe(term.as_mut()).now_or_never(), None);
+        sleep(2 * LATE_THRESHOLD).await;
+
+        assert!(end_hold.is_cancelled());
+        assert!(watchdog.begin_work().is_err());
+    }
+}

@@ -93,3 +93,18 @@ async fn runs_older_than_the_timetable_history_are_reported_as_skipped() {
     assert_eq!(world.skips(), [[hour(1), hour(2)]]);
     assert_eq!(world.due_times(), [4, 5, 6, 8, 9, 10, 12, 13, 14, 16, 17, 18].map(hour));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_timetable_on_a_slow_clock_does_not_repeat_the_last_occurrence() {
+    let mut world = World::new(HOUR).await;
+    let old = world.start(QUICK).await;
+    world.jump_and_run(hour(1), MINUTE).await;
+    old.shut_down().await;
+
+    world.service.set_wall_time(hour(1) - 2 * MINUTE);
+    world.timetable = Timetable::every(30 * MINUTE).unwrap();
+    let _new = world.start(QUICK).await;
+    sleep(35 * MINUTE).await;
+
+    assert_eq!(world.due_times(), [hour(1), hour(1) + 30 * MINUTE]);
+}

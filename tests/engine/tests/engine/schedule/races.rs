@@ -1,16 +1,19 @@
 //! Races that test the schedule's correctness argument, and its request counts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold::Timetable;
 use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::schedule::Run;
+use leasehold_core::backend::KeyKind;
+use leasehold_fixtures::contract::path;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fixture::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
+use super::fixture::{HOUR, JOB, MINUTE, QUICK, Replica, SECOND, TTL, Work, World, hour};
+use crate::fixture::{inject_at, millis, session_of};
 
 /// Applies `fault` to the write of this number, counted from 1.
 fn inject_at_write(service: &MemoryService, number: usize, fault: Fault) {
@@ -19,6 +22,31 @@ fn inject_at_write(service: &MemoryService, number: usize, fault: Fault) {
         Operation::Write if writes.fetch_add(1, Ordering::SeqCst) + 1 == number => fault,
         _ => Fault::None,
     });
+}
+
+/// Removes the leader's entry without notifying it.
+fn remove_unnoticed(service: &MemoryService, leader: &Replica) {
+    leader.link.drop_notifications();
+
+    let queue = path(KeyKind::Schedule, JOB);
+    assert!(service.remove_entry(&queue, service.entries(&queue)[0].attempt));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_leader_cannot_claim_a_run() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start(QUICK).await;
+    let second = world.start(QUICK).await;
+    world.service.set_wall_time(hour(1) - millis(100));
+
+    // The successor is slow, so the former leader tries to claim the run first.
+    let successor = session_of(&second.coordinator);
+    inject_at(&world.service, move |call| call.session == successor, |_| Fault::Delay(millis(200)));
+    remove_unnoticed(&world.service, &first);
+    sleep(5 * MINUTE).await;
+
+    let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.due)).collect();
+    assert_eq!(runs, [(1, hour(1))]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,6 +113,44 @@ async fn late_result_does_not_recreate_a_deleted_job() {
     replica.shut_down().await;
 
     assert_eq!(world.admin.schedule(JOB).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_leader_does_not_recreate_a_deleted_job_by_recording_its_run() {
+    let mut world = World::new(HOUR).await;
+    let replica = world.start(Work::Takes(2 * SECOND)).await;
+    world.jump_and_run(hour(1), SECOND).await;
+
+    remove_unnoticed(&world.service, &replica);
+    assert!(world.admin.delete_schedule(JOB).await.unwrap());
+    replica.shut_down().await;
+
+    assert_eq!(world.admin.schedule(JOB).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_refunds_a_claim_whose_outcome_was_unknown() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
+    let _second = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
+
+    // The claim is applied, but the leader gives up finding that out after the request timeout.
+    let has_claimed = AtomicBool::new(false);
+    world.service.on_call(move |call| match call.operation {
+        Operation::Read | Operation::Write if has_claimed.load(Ordering::SeqCst) => Fault::Refuse,
+        Operation::Write => {
+            has_claimed.store(true, Ordering::SeqCst);
+            Fault::LoseReply
+        }
+        _ => Fault::None,
+    });
+    world.jump_and_run(hour(1), SECOND).await;
+    world.service.after(18 * SECOND, MemoryService::clear_on_call);
+    first.shut_down().await;
+    sleep(MINUTE).await;
+
+    let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.attempt)).collect();
+    assert_eq!(runs, [(1, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
