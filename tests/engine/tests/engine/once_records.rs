@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::admin::Stored;
 use leasehold::config::HolderInfo;
-use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::once::Completion;
 use leasehold::{Coordinator, ErrorKind, Once};
 use leasehold_core::backend::{Clock, LockBackend};
@@ -295,6 +295,61 @@ async fn late_requests_neither_delete_nor_resurrect_records() {
         sleep(secs(10)).await;
         assert_eq!(job.completion().await.unwrap().map(|done| done.result().clone()), second, "{late}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cleanup_does_not_delete_a_record_that_replaced_the_expired_one() {
+    let (service, [cleaner, runner]) = setup().await;
+    let job = runner.once("billing").occurrence("may").retention(secs(60));
+    complete(&job, "first").await;
+    sleep(secs(120)).await;
+
+    let deletions = inject_once(&service, Operation::Delete, Fault::Delay(secs(1)));
+    let unrelated = cleaner.once("unrelated");
+    let (_, second) = tokio::join!(complete(&unrelated, ""), async {
+        sleep(millis(500)).await;
+        assert_eq!(deletions.load(Ordering::SeqCst), 1, "the deletion is in flight");
+        complete(&job, "second").await
+    });
+
+    assert!(second.ran_here());
+    assert!(!complete(&job, "third").await.ran_here());
+}
+
+#[tokio::test(start_paused = true)]
+async fn starting_the_retention_period_does_not_resurrect_a_deleted_record() {
+    let (service, [runner, operator]) = setup().await;
+    let job = runner.once("billing");
+    complete(&job.occurrence("may"), "").await;
+
+    let writes_may = |call: &Call| {
+        call.operation == Operation::Write
+            && call.path.as_ref().is_some_and(|path| path.name().ends_with("/may"))
+    };
+    let writes = inject_at(&service, writes_may, |_| Fault::Delay(secs(1)));
+    let june = job.occurrence("june");
+    tokio::join!(complete(&june, ""), async {
+        sleep(millis(500)).await;
+        assert_eq!(writes.load(Ordering::SeqCst), 1, "the expiry is in flight");
+        assert!(operator.once("billing").occurrence("may").delete().await.unwrap());
+    });
+
+    assert!(job.occurrence("may").completion().await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_occurrence_does_not_start_its_own_retention_period() {
+    let (service, [coordinator]) = setup().await;
+    let may = coordinator.once("billing").occurrence("may");
+    complete(&may, "first").await;
+
+    // Only the record is deleted, so the job's pointer still refers to it.
+    let registers = service.registers();
+    let (path, stored) = registers.iter().find(|(path, _)| path.name().ends_with("/may")).unwrap();
+    raw_session(&service.backend(), TTL).await.delete(path, stored.version).await.unwrap();
+    assert!(complete(&may, "second").await.ran_here());
+
+    assert_eq!(may.completion().await.unwrap().unwrap().expires_at(), None);
 }
 
 /// The runner would otherwise repeat its write, and undo the deletion.
