@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use leasehold::barrier::{DoubleBarrier, DoubleBarrierGuard};
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind};
@@ -249,5 +250,22 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 3)));
         }
         finish(passing).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn parties_leave_even_if_a_failover_undoes_their_leaving_flags() {
+    let (service, coordinators) = setup::<2>().await;
+    let barriers = coordinators.map(|coordinator| coordinator.double_barrier("step", 2));
+    let parties = join_all(barriers.iter().map(DoubleBarrier::enter)).await;
+    let backup = service.backup();
+
+    // Both flags are published, but are gone again before either party reads the queue.
+    inject(&service, Operation::View, Fault::Delay(secs(1)));
+    service.after(millis(500), move |service| service.restore(&backup));
+    let leaving = join_all(parties.into_iter().map(|party| party.unwrap().leave()));
+
+    for left in timeout(TTL * 2, leaving).await.expect("no party hangs") {
+        left.unwrap();
     }
 }

@@ -2,6 +2,7 @@
 
 mod claim_failures;
 mod health;
+mod item_tasks;
 mod rebalancing;
 mod small_server;
 

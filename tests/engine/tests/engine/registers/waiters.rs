@@ -217,3 +217,19 @@ async fn waiter_does_not_recreate_a_latch_after_a_reset_or_delete() {
         assert_eq!(passed.unwrap().map_err(|error| error.kind()), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_is_not_served_by_a_read_that_began_before_it_arrived() {
+    let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
+    inject_once(&service, Operation::Read, Fault::DelayReply(secs(1)));
+    let barrier = mine.barrier("one");
+
+    let (early, late) = tokio::join!(barrier.wait(), async {
+        sleep(millis(100)).await;
+        theirs.barrier("one").set().await.unwrap();
+        barrier.wait_for(secs(60)).await
+    });
+
+    early.unwrap();
+    assert_eq!(late.map_err(|error| error.kind()), Err(ErrorKind::TimedOut), "the barrier is set");
+}
