@@ -19,6 +19,7 @@ use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
+use crate::proving_backend::ProvesFirst;
 
 /// Delivers the coordinator's first enqueue after 4 s, when a retry has already succeeded. Delays
 /// its watch notifications by 1 s.
@@ -60,7 +61,20 @@ async fn recreated_entry_does_not_revive_a_lost_lock() {
 /// A waiter's entry is removed and recreated. The fencing token must reflect the new position.
 #[tokio::test(start_paused = true)]
 async fn fencing_token_reflects_the_new_position_of_a_recreated_entry() {
-    let (service, [holder, waiter, other]) = setup().await;
+    let (service, [waiter]) = setup().await;
+    check_token_of_a_recreated_entry(service, waiter).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recreated_entry_is_read_again_even_if_the_backend_proves_that_it_is_first() {
+    let (service, []) = setup().await;
+    let waiter = builder_for(HookedBackend::new(service.backend(), ProvesFirst)).connect().await.unwrap();
+    check_token_of_a_recreated_entry(service, waiter).await;
+}
+
+async fn check_token_of_a_recreated_entry(service: MemoryService, waiter: Coordinator) {
+    let holder = connect(&service).await;
+    let other = connect(&service).await;
     let held = holder.mutex("one").lock().await.unwrap();
     send_the_first_enqueue_late(&service, &waiter);
     let waiting = tokio::spawn(async move { waiter.mutex("one").lock().await.unwrap() });
@@ -425,4 +439,20 @@ async fn session_that_expires_while_opening_is_replaced() {
         coordinator.mutex("one").lock().await.unwrap().release().await.unwrap();
     }
     assert_eq!(entries(&service), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guarded_write_succeeds_while_a_downgrade_is_pending() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.rw_lock("one").write().await.unwrap();
+    let held = guard.held().clone();
+    inject(&service, Operation::UpdateEntry, Fault::Delay(secs(1)));
+
+    let (downgraded, written) = tokio::join!(guard.downgrade(), async {
+        sleep(millis(500)).await;
+        coordinator.register("data").write_held(&held, "new").await
+    });
+
+    assert!(downgraded.unwrap().is_held());
+    written.unwrap();
 }

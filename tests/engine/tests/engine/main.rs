@@ -2,6 +2,7 @@
 //! in tests of threads.
 
 mod backlog;
+mod cohort;
 mod cold_cache;
 mod costs;
 mod deadlocks;
@@ -16,6 +17,7 @@ mod negative_controls;
 mod once_records;
 mod overload;
 mod partition;
+mod proving_backend;
 mod quorum_lock;
 mod races;
 mod reader_backlog;

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,6 +12,7 @@ use leasehold::{Coordinator, LossReason};
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{KeyKind, KeyPath};
 use leasehold_core::config::Namespace;
+use leasehold_testkit::is_busy;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -234,4 +236,21 @@ async fn request_count_does_not_grow_with_locks_or_local_waiters() {
     // The last read is for the report of the long wait.
     let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 + 3 + 1)]);
     assert_eq!(requests_in_a_ttl(&service).await, with_waiters);
+}
+
+/// The listing shows an entry that the session didn't own yet when the round began.
+#[tokio::test(start_paused = true)]
+async fn an_entry_created_during_a_round_is_not_removed_as_an_orphan() {
+    let (service, [coordinator, rival]) = setup().await;
+    coordinator.mutex("earlier").lock().await.unwrap().release().await.unwrap();
+    let listings = inject_once(&service, Operation::OwnEntries, Fault::Delay(secs(1)));
+    while listings.load(SeqCst) == 0 {
+        sleep(millis(100)).await;
+    }
+
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    sleep(TTL).await;
+
+    assert!(guard.is_held());
+    assert!(is_busy(rival.mutex("one").try_lock().await));
 }
