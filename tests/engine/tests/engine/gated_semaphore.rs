@@ -287,3 +287,15 @@ async fn gate_and_permit_waiters_fail_on_shutdown_or_permission_denied() {
         assert_eq!(entries(&service, 1), (0, 0));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_permit_that_is_lost_while_the_gate_lock_is_released_is_not_returned() {
+    let service = MemoryService::with_tokio_time();
+    let coordinator = connect(&service).await;
+    inject_once(&service, Operation::Withdraw, Fault::Delay(secs(1)));
+    service.after(millis(500), MemoryService::expire_sessions);
+
+    let permit = semaphore(&coordinator, 1).acquire().await.unwrap();
+
+    assert!(permit.is_held());
+}

@@ -12,7 +12,7 @@ use leasehold::once::Completion;
 use leasehold::{Coordinator, ErrorKind, Once};
 use leasehold_core::backend::{Clock, LockBackend};
 use leasehold_testkit::hooks::HookedBackend;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
@@ -255,7 +255,8 @@ async fn expired_record_is_treated_as_absent() {
         };
 
         let job = job.retention(Duration::ZERO);
-        let (ran, waited) = tokio::join!(job.run(work), theirs.wait());
+        let both = async { tokio::join!(job.run(work), theirs.wait()) };
+        let (ran, waited) = timeout(TTL, both).await.expect("the runner doesn't hang");
         assert!(ran.unwrap().unwrap().ran_here());
         assert_eq!(waited.unwrap().result(), "second");
     }
@@ -350,6 +351,42 @@ async fn a_repeated_occurrence_does_not_start_its_own_retention_period() {
     assert!(complete(&may, "second").await.ran_here());
 
     assert_eq!(may.completion().await.unwrap().unwrap().expires_at(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_deletion_does_not_delete_the_next_record() {
+    let (service, [operator, runner]) = setup().await;
+    let job = runner.once("billing");
+    complete(&job, "first").await;
+
+    let deletions = inject_once(&service, Operation::Delete, Fault::Delay(secs(1)));
+    let slow = operator.once("billing");
+    let (deleted, ()) = tokio::join!(slow.delete(), async {
+        sleep(millis(500)).await;
+        assert_eq!(deletions.load(Ordering::SeqCst), 1, "the deletion is in flight");
+        assert!(job.delete().await.unwrap());
+        assert!(complete(&job, "second").await.ran_here());
+    });
+
+    deleted.unwrap();
+    assert!(!complete(&job, "third").await.ran_here());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_clock_does_not_shorten_the_retention_of_the_previous_record() {
+    let (service, [runner]) = setup().await;
+    let slow = service.backend();
+    let slow_runner = builder_for(slow.clone()).connect().await.unwrap();
+
+    let start = service.wall_time();
+    service.set_wall_time(start + 2 * Once::DEFAULT_RETENTION);
+    slow.set_wall_time(start);
+    let may = runner.once("billing").occurrence("may");
+    complete(&may, "first").await;
+
+    complete(&slow_runner.once("billing").occurrence("june"), "").await;
+
+    assert!(!complete(&may, "second").await.ran_here());
 }
 
 /// The runner would otherwise repeat its write, and undo the deletion.

@@ -254,3 +254,24 @@ async fn an_entry_created_during_a_round_is_not_removed_as_an_orphan() {
     assert!(guard.is_held());
     assert!(is_busy(rival.mutex("one").try_lock().await));
 }
+
+/// Reading the values in rotation would take a third of the TTL for each member.
+#[tokio::test(start_paused = true)]
+async fn a_watcher_sees_every_restored_value_within_a_ttl() {
+    let (service, [member, watcher]) = setup().await;
+    let group = member.group("one");
+    let memberships = join_all((0..20).map(async |_| group.join("old").await.unwrap())).await;
+    let backup = service.backup();
+    for membership in &memberships {
+        membership.set_value("new").await.unwrap();
+    }
+    let mut stream = watcher.group("one").watch().unwrap();
+    stream.next().await.unwrap();
+    sleep(secs(1)).await;
+
+    service.restore(&backup);
+
+    let restored =
+        async { while stream.next().await.unwrap().iter().any(|member| member.value() != "old") {} };
+    within(TTL, "the watcher sees the old values", restored).await;
+}

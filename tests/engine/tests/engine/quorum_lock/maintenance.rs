@@ -1,11 +1,14 @@
 //! Re-acquisition of members that are lost during a hold.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::{FutureExt, poll};
 use leasehold::LossReason;
 use leasehold::admin::{Recipe, Released};
 use leasehold_fixtures::until;
 use leasehold_testkit::is_busy;
+use tokio::time::{advance, sleep};
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
@@ -153,4 +156,22 @@ async fn shared_guard_is_released_by_its_last_owner() {
     assert_eq!(members.entries(), [1; 3]);
     other.release().await.unwrap();
     members.assert_no_leftovers().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_shutdown_does_not_rely_on_a_member_that_was_just_lost() {
+    let members = Members::paused(3);
+    let one = members.contender().await;
+    let guard = one.lock_all().await;
+    members.0[1].pause();
+    sleep(guard.remaining() - Duration::from_millis(100)).await;
+    assert_eq!(held(&guard), [true; 3]);
+
+    // The paused member's deadline passes just after the shutdown begins, before any task has run.
+    let mut shutdown = pin!(one.coordinators[0].shutdown(Duration::from_secs(60)));
+    assert!(poll!(&mut shutdown).is_pending());
+    advance(Duration::from_millis(200)).now_or_never();
+    sleep(Duration::from_secs(1)).await;
+
+    assert!(guard.is_held(), "the holder gets its grace period");
 }
