@@ -1,4 +1,4 @@
-//! Locks a mutex, waits for it with a timeout and shares a guard between tasks.
+//! Runs a closure under a mutex, waits for it with a timeout and shares a guard between tasks.
 
 use std::time::Duration;
 
@@ -10,6 +10,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
     let mutex = coordinator.mutex("invoices");
 
+    // Prefer `with`, which cancels the closure if the lock is lost.
+    mutex.with(async |held| println!("locked, with fencing token {}", held.fencing_token())).await?;
+
+    // With a guard, it is up to you to check that you still hold the lock.
     let guard = mutex.lock().await?;
     let is_busy = mutex.try_lock_for(Duration::from_secs(1)).await.optional()?.is_none();
     if is_busy {
