@@ -100,10 +100,10 @@ MANIFEST
     # Leave the repository, because its .cargo/config.toml selects a version of k8s-openapi.
     cd "$dir"
     cargo build --quiet --target-dir "$target/consumer"
-    "$target/consumer/debug/lock" | grep 'fencing token'
+    "$target/consumer/debug/lock" sqlite://locks.db | grep 'fencing token'
 
     # Two replicas run the job for over a minute. Both must exit cleanly on SIGTERM.
-    replica=(timeout --foreground --preserve-status --kill-after=30 70 "$target/consumer/debug/job")
+    replica=(timeout --foreground --preserve-status --kill-after=30 70 "$target/consumer/debug/job" sqlite://locks.db)
     "${replica[@]}" >first.log &
     "${replica[@]}" >second.log
     wait $!
