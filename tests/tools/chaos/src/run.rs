@@ -279,7 +279,7 @@ async fn start_workers(
 }
 
 /// Runs the fault phase. Under faults, the service might not expire any session in a short phase.
-/// The phase is then repeated, with all its faults, within [`REPEAT_WITHIN`].
+/// The phase is then repeated within [`REPEAT_WITHIN`], with the same faults spaced further apart.
 async fn inject_faults(
     context: &FaultContext,
     options: &Options,
@@ -289,9 +289,14 @@ async fn inject_faults(
     let rng = |actor: &str| SeededRng::for_actor(options.seed, actor);
     let pause = registry::by_name("pause").ok().filter(|_| options.workload.pauses).map(|make| make());
     let mut loops = vec![(Vec::from_iter(pause), rng("pauses"), FaultInterval { min_ms: 50, max_ms: 500 })];
+    let usual_pace = FaultInterval { min_ms: 500, max_ms: 3500 };
     for (number, faults) in faults.into_iter().enumerate() {
-        loops.push((faults, rng(&format!("strand {number}")), FaultInterval { min_ms: 500, max_ms: 3500 }));
+        loops.push((faults, rng(&format!("strand {number}")), usual_pace));
     }
+
+    // A new leader gives every session a full TTL, so none can expire if restarts are closer together.
+    let ttl_ms = u64::try_from(context.ttl.as_millis()).expect("the TTL is a few seconds");
+    let slow_pace = FaultInterval { min_ms: usual_pace.min_ms + ttl_ms, max_ms: usual_pace.max_ms + ttl_ms };
 
     let start = Instant::now();
     let needs_expiry = (options.min_expiries)(phase) > 0;
@@ -305,7 +310,12 @@ async fn inject_faults(
         if is_enough || start.elapsed() + phase > REPEAT_WITHIN {
             return;
         }
+
         eprintln!("no session has expired, so the fault phase is repeated");
+        // The first loop pauses the workers, and keeps its pace.
+        for (_, _, pace) in &mut loops[1..] {
+            *pace = slow_pace;
+        }
     }
 }
 
