@@ -294,7 +294,7 @@ async fn inject_faults(
         loops.push((faults, rng(&format!("strand {number}")), usual_pace));
     }
 
-    // A new leader gives every session a full TTL, so none can expire if restarts are closer together.
+    // A new leader gives every session a full TTL, so frequent restarts can prevent any expiry.
     let ttl_ms = u64::try_from(context.ttl.as_millis()).expect("the TTL is a few seconds");
     let slow_pace = FaultInterval { min_ms: usual_pace.min_ms + ttl_ms, max_ms: usual_pace.max_ms + ttl_ms };
 
