@@ -163,7 +163,14 @@ impl KeyHandle {
     /// Asks the owner of `entry` to release. Returns `true` if the entry exists.
     pub(crate) async fn ask_entry_to_release(&self, entry: EntryId, requester: &str) -> Result<bool, Error> {
         let (admin, requester) = self.queue_admin(ASK, requester)?;
-        let flag = async move { admin.set_flag(entry.attempt(), ReleaseFlag::Requested(requester)).await };
+        let flag = async move {
+            // Reading just the entry could miss it on a server that is behind.
+            let entries = admin.entries().await?;
+            if entries.iter().all(|listed| listed.attempt != entry.attempt()) {
+                return Ok(FlagOutcome::NotFound);
+            }
+            admin.set_flag(entry.attempt(), ReleaseFlag::Requested(requester)).await
+        };
         let outcome = self.run_to_completion(ASK, flag).await?;
         Ok(self.count_asked(&[outcome])? > 0)
     }
@@ -248,13 +255,16 @@ impl QueueAdmin {
         request_idempotent(&self.engine, |live| ask(live.session.queue(&self.path))).await
     }
 
+    async fn entries(&self) -> Result<Vec<Entry>, RequestError> {
+        let entries = self.request_with_retry(|queue| async move { queue.entries().await }).await;
+        entries.map_err(RequestError::for_read_only)
+    }
+
     async fn entries_with_state(
         &self,
         recipe: Recipe,
     ) -> Result<impl Iterator<Item = (Entry, ContenderState)> + use<>, RequestError> {
-        let entries = self.request_with_retry(|queue| async move { queue.entries().await }).await;
-        let entries = entries.map_err(RequestError::for_read_only)?;
-
+        let entries = self.entries().await?;
         let states = contender_states(recipe, &entries);
         Ok(entries.into_iter().zip(states))
     }

@@ -195,10 +195,10 @@ pub struct Capabilities {
     /// notifications could be forged, so the engine double-checks any grant that relied on them. It
     /// does this by querying the service after the lock has been held for a while.
     pub trusted_notifications: bool,
-    /// `true` if a register read always returns a state that is at least as recent as every earlier
-    /// reply from the service, including replies to other sessions. If this is `false`, the engine
-    /// [confirms that a value is current](Session::read_confirmed) before deciding that the
-    /// register doesn't need to be updated.
+    /// `true` if every reply from the service is at least as recent as all of its earlier replies,
+    /// including those to other sessions. If this is `false`, the backend has to confirm that an
+    /// answer is current, which makes reads more expensive. The engine [skips that
+    /// step](Session::read_unconfirmed) where a stale value is harmless.
     ///
     /// A backend built on a [`Store`](crate::backend::store::Store) must leave this field set to
     /// `true`.

@@ -25,8 +25,9 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///    visible in order: once `enqueue` has returned, no entry may appear ahead of the new one.
 /// 2. If `only_if_free` is set and the new entry would not be [granted
 ///    immediately](Contenders::admits), `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no
-///    entry behind. If the service can make that check in a transaction, nothing is written to a
-///    busy queue.
+///    entry behind. The refusal must be based on a *current* state, which is one that reflects
+///    every change that any session observed before the call. If the service can make that check in
+///    a transaction, nothing is written to a busy queue.
 /// 3. The result of `view` reflects every `enqueue`, `withdraw` and `update_entry` that this
 ///    session has completed. It is also at least as recent as the state seen by any completed
 ///    `wait` in the same scope. If the backend keeps a [replica](crate::backend::replica) of the
@@ -58,9 +59,9 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///    - An entry stores the value from [`NewEntry`] verbatim.
 /// 8. If an operation's future is dropped, the worst that can happen is that a request's outcome is
 ///    unknown.
-/// 9. `entry` and `entries` query the service. Once `reload` has returned, no other read or `wait`
-///    uses state that the session cached before the call. None of these three methods depends on a
-///    working watch.
+/// 9. `entry` and `entries` query the service, and the result of `entries` is current. Once
+///    `reload` has returned, no other read or `wait` uses state that the session cached before the
+///    call. None of these three methods depends on a working watch.
 /// 10. If a failover can lose acknowledged writes, `confirm_grant` may delay each grant until a
 ///     failover can no longer undo it.
 /// 11. When a session withdraws its own entry, the service may acknowledge the withdrawal before
@@ -114,8 +115,10 @@ pub trait Queue: Send + Sync + 'static {
     /// In addition to the general errors, returns `NoEntry` if the entry does not exist.
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError>;
 
-    /// Reads an entry with its value, or returns `None` if there is no entry. The result is at
-    /// least as new as everything this session has observed about the entry.
+    /// Reads an entry with its value, or returns `None` if there is no entry.
+    ///
+    /// The result is at least as recent as every reply that this session has received. It is
+    /// current if the backend declares [`fresh_reads`](crate::backend::Capabilities::fresh_reads).
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
 
     /// Returns the entry if its value arrived in a notification. This doesn't send a request.
@@ -196,11 +199,17 @@ pub enum EnqueueOutcome {
 /// The part of a queue that a caller depends on.
 ///
 /// A narrower scope can reduce the number of events and requests, but a backend is free to treat
-/// any scope as [`Whole`](QueueScope::Whole).
+/// `Own` and `Observed` as [`Whole`](QueueScope::Whole).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueScope {
     /// All entries.
     Whole,
+    /// All entries, for a caller that goes on to read some of them and needs current results.
+    ///
+    /// Once a view in this scope has returned, the session's requests reflect every change that any
+    /// session observed before the view. A backend with
+    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) treats this scope as `Whole`.
+    CaughtUp,
     /// This attempt's entry, which was created through this handle.
     ///
     /// This scope lets the service notify each session only about its own entries. Whatever the

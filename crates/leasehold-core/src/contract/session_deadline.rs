@@ -67,7 +67,7 @@ pub struct LivenessCell {
     reconnected: Notify,
     reconnections: AtomicU64,
     /// The upper limit on the margin for [`LivenessCell::expiring`].
-    max_margin: Duration,
+    max_margin: Mutex<Duration>,
     /// Renewals are ignored as long as a clone of this `Arc` exists.
     ignoring: Arc<()>,
     record: Mutex<RenewalRecord>,
@@ -98,7 +98,7 @@ impl LivenessCell {
             ended,
             reconnected: Notify::new(),
             reconnections: AtomicU64::new(0),
-            max_margin: ttl / 4,
+            max_margin: Mutex::new(ttl / 4),
             ignoring: Arc::default(),
         }
     }
@@ -107,11 +107,10 @@ impl LivenessCell {
     ///
     /// This caps the `margin` of [`LivenessCell::expiring`] at half of `remaining`. You only need
     /// to call this method if your backend lets the remaining time drop below half the TTL between
-    /// renewals.
-    #[must_use]
-    pub fn with_min_remaining(mut self, remaining: Duration) -> Self {
-        self.max_margin = self.max_margin.min(remaining / 2);
-        self
+    /// renewals. Calling it again can lower the cap, but never raises it.
+    pub fn set_min_remaining(&self, remaining: Duration) {
+        let mut max_margin = self.max_margin.lock();
+        *max_margin = (*max_margin).min(remaining / 2);
     }
 
     /// Sets the server address to include in the description of a [`Loss`]. If the cell belongs to
@@ -231,9 +230,10 @@ impl LivenessCell {
     /// Returns the [`Loss`] that will occur unless a renewal succeeds, or `None` if the session is
     /// healthy. If the session is already lost, the result describes what actually happened.
     pub fn impending_loss(&self) -> Option<Loss> {
+        let max_margin = *self.max_margin.lock();
         let until = match self.current() {
             Liveness::Lost(reason) => return Some(self.explain(reason)),
-            Liveness::Live { until } if self.clock.now() + self.max_margin < until => return None,
+            Liveness::Live { until } if self.clock.now() + max_margin < until => return None,
             Liveness::Live { until } | Liveness::Suspect { until } => until,
         };
 
@@ -351,7 +351,7 @@ impl LivenessCell {
 
     /// Returns the margin that [`LivenessCell::expiring`] applies.
     pub(crate) fn limit_margin(&self, margin: Duration) -> Duration {
-        margin.min(self.max_margin)
+        margin.min(*self.max_margin.lock())
     }
 
     /// Returns a new token that is cancelled once the session is found to be lost.

@@ -206,9 +206,9 @@ impl Mutex {
     /// Acquires the lock if nobody is holding it or waiting for it.
     ///
     /// This method never overtakes a waiter in the queue. It waits only for the service to reply,
-    /// up to the request timeout. If the lock is busy, the call normally writes nothing to the
-    /// service. On ZooKeeper and Kubernetes, however, a write can occur if the lock becomes busy
-    /// during the call.
+    /// up to the request timeout. If the lock is busy, the call normally leaves the service's data
+    /// untouched. On ZooKeeper and Kubernetes, however, it briefly creates an entry if the lock
+    /// becomes busy during the call.
     ///
     /// On Kubernetes, a new session can't take the lock from a dead holder until it has watched
     /// that holder for the length of the holder's TTL. When the holder appears to be dead, this

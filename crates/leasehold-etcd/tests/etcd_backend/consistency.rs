@@ -32,7 +32,7 @@ async fn a_member_without_a_quorum_serves_no_reads() {
     let ignore = &mut |_: &Contenders| {};
     let reads = [
         ("read", session.read(&register).map_ok(drop).boxed()),
-        ("read_confirmed", session.read_confirmed(&register).map_ok(drop).boxed()),
+        ("read_unconfirmed", session.read_unconfirmed(&register).map_ok(drop).boxed()),
         ("register_changed", session.register_changed(&register, 1)),
         ("registers", session.registers(KeyKind::Register, "", "", 1).map_ok(drop).boxed()),
         ("queues", session.queues(KeyKind::Mutex, "").map_ok(drop).boxed()),

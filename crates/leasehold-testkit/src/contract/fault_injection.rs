@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::guarded_writes::{WriteKind, place};
 use super::queue_client::*;
-use super::registers::{apply, read_confirmed, wait_for_new_version};
+use super::registers::{apply, read, wait_for_new_version};
 use crate::fixture::SHORT_TIMEOUT;
 
 pub(super) async fn a_change_while_disconnected_is_not_missed(fixture: Fixture) {
@@ -246,7 +246,7 @@ async fn assert_written_at_most_once(
     register: &KeyPath,
     once: RegisterWrite,
 ) {
-    let before = read_confirmed(observer, register).await.map_or(0, |stored| stored.version);
+    let before = read(observer, register).await.map_or(0, |stored| stored.version);
     let has_condition = once.if_version.is_some() || once.if_held.is_some();
 
     let interfering = async {
@@ -264,7 +264,7 @@ async fn assert_written_at_most_once(
         futures::join!(soon("a write finishes", session.write(register, once)), interfering);
     let Ok(version) = applied else { return };
 
-    let stored = read_confirmed(observer, register).await.expect("the register exists");
+    let stored = read(observer, register).await.expect("the register exists");
     assert_eq!(stored.value, "since then", "the write was repeated on a new connection");
 
     // A backend may reconnect to find out what happened.
@@ -308,7 +308,7 @@ pub(super) async fn updates_and_deletes_on_a_broken_connection_are_indeterminate
     let session = fixture.session().await;
     let register = fixture.register("r");
     let version = apply(&session, &register, write("value", None)).await;
-    let is_deleted = async || read_confirmed(&observer.session, &register).await.is_none();
+    let is_deleted = async || read(&observer.session, &register).await.is_none();
     assert_indeterminate_if_applied(&fixture, session.delete(&register, version), is_deleted).await;
 }
 
@@ -351,7 +351,7 @@ pub(super) async fn an_outage_is_not_mistaken_for_missing_data(fixture: Fixture)
 
     let reads = join4(
         client.session.read(&register),
-        client.session.read_confirmed(&register),
+        client.session.read(&register),
         client.queue.entry(attempt),
         client.queue.entries(),
     );

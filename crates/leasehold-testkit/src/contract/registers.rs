@@ -14,8 +14,11 @@ pub(super) async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Opti
     soon("a read finishes", session.read(register)).await.expect("the read succeeds")
 }
 
-pub(super) async fn read_confirmed(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
-    soon("a confirmed read finishes", session.read_confirmed(register)).await.expect("the read succeeds")
+pub(super) async fn read_unconfirmed(
+    session: &Arc<dyn Session>,
+    register: &KeyPath,
+) -> Option<VersionedValue> {
+    soon("an unconfirmed read finishes", session.read_unconfirmed(register)).await.expect("the read succeeds")
 }
 
 pub(super) async fn put(

@@ -103,7 +103,7 @@ table! {
         "races::close_marks_the_session_lost_before_removing_its_entries", "still alive";
     ReadIsCached: "Session 5",
         "races::register_reads_are_monotonic", "a stale read";
-    ConfirmedReadIsCached: "Session 5",
+    UnconfirmedReadIsCached: "Session 5",
         "races::register_reads_are_monotonic", "a stale read";
     FailedReadReturnsNone: "Session 5",
         "fault_injection::an_outage_is_not_mistaken_for_missing_data", "a read needs the service";

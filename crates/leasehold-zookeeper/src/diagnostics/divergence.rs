@@ -1,10 +1,10 @@
 //! Detects diverged data from a server's count of digest mismatches.
 //!
 //! Every transaction carries a digest of the leader's data, which each server compares with its own
-//! (`DataTree.compareDigest`). A server whose data differs therefore counts a mismatch on every
-//! write. A healthy server can count some too, while it catches up from a snapshot that was taken
-//! under load, but its count then stays put. To tell the two apart, we read the count before and
-//! after a write.
+//! (`DataTree.compareDigest`). A server whose data differs therefore usually counts a mismatch on
+//! every write, so we read the count before and after one. A count that stays put is inconclusive:
+//! a healthy server can count some mismatches while it catches up from a snapshot that was taken
+//! under load, but so does a server whose snapshot has lost a directory's children.
 //!
 //! A mismatch doesn't tell us which side is wrong, so the findings point to the guide for repair
 //! instructions.
@@ -65,9 +65,11 @@ impl Mismatches {
                 Severity::Warning,
                 format!(
                     "the server has counted digest mismatches, but no new ones were seen ({METRIC} is {count}): \
-                     either it resynced from a snapshot under load, which is harmless, or its data diverged at some point"
+                     either it resynced from a snapshot under load, which is harmless, or its data has diverged"
                 ),
-                format!("watch whether the count rises; {ADVICE}"),
+                format!(
+                    "watch whether the count rises, and compare the servers' nodes even if it doesn't; {ADVICE}"
+                ),
             ),
             Self::Standalone(count) => Finding::new(
                 Severity::Problem,

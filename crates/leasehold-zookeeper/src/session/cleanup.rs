@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_core::backend::AttemptId;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::{CatchUp, wait_connected};
+use crate::connection::{NoOp, wait_connected};
 use crate::error;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
@@ -67,7 +67,7 @@ async fn delete_attempt_nodes(
     directory: &Directory,
     attempt: AttemptId,
 ) -> Result<bool, Error> {
-    CatchUp::Quorum.send(client, &directory.path).await?;
+    NoOp::Transaction.send(client, &directory.path).await?;
 
     let mut any_existed = false;
     let mut missed = Vec::new();

@@ -11,21 +11,19 @@ const CANDIDATES_PER_TICK: u32 = 32;
 
 /// Tracks which acknowledged requests have provably reached the leader's session table.
 ///
-/// A ping reply proves nothing, because the connected server replies locally. A `sync` reply proves
-/// that the server was in contact with its leader. But the leader renews the session only when the
-/// server relays its renewals, twice per tick.
+/// A ping reply proves nothing, because the connected server replies locally. The reply to a `sync`
+/// or a transaction proves that the server was in contact with its leader. But the leader renews
+/// the session only when the server relays its renewals, twice per tick.
 ///
-/// It therefore takes a later request to prove a renewal. These rules apply whether the server
-/// follows the real leader or a deposed one:
+/// It therefore takes a later request to prove a renewal. These rules say nothing about whether the
+/// leader has been replaced, which is left to the [tracker](super::renewal_tracker).
 ///
 /// 1. The later request is sent at least half a tick after the *reply* to the renewal. The relay
 ///    then precedes the request on the same ordered connection to the leader.
-/// 2. A deposed leader keeps replying for up to a tick after waking from a freeze, so the later
-///    request must also be sent at least a tick after the `sync` was *sent*. A `sync` delayed by a
-///    frozen leader was sent before a new leader could start, and a new leader restarts every TTL.
-/// 3. A new connection renews the session on the leader before the reply is sent. However, a new
-///    leader may already have started when the connection was made, so the tick is measured from
-///    the reply.
+/// 2. It is also sent at least a tick after the renewal was *sent*. This allows for a relay that is
+///    late, and for a leader that keeps replying for up to a tick after waking from a freeze.
+/// 3. A new connection renews the session on the leader before the reply is sent. However, that
+///    leader may have just woken from a freeze, so the tick is measured from the reply.
 #[derive(Debug)]
 pub(crate) struct RenewalWindow {
     tick: Duration,
@@ -50,8 +48,17 @@ impl RenewalWindow {
         self.tick
     }
 
-    /// Records an acknowledged `sync`. Once a renewal has been proven, this returns the time from
-    /// which the TTL is measured, which never decreases.
+    /// Applies a longer tick to the renewals that haven't been proven yet.
+    pub(crate) fn raise_tick(&mut self, tick: Duration) {
+        let increase = tick.saturating_sub(self.tick);
+        self.tick += increase;
+        for candidate in &mut self.candidates {
+            candidate.provable_from = candidate.provable_from + increase;
+        }
+    }
+
+    /// Records an acknowledged `sync` or transaction. Once a renewal has been proven, this returns
+    /// the send time of the latest such renewal.
     pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
         let provable_from = (sent_at + self.tick).max(answered_at + self.tick / 2);
         self.on_acknowledged(sent_at, provable_from)

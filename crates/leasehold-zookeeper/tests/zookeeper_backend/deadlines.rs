@@ -15,6 +15,7 @@ use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::time::sleep;
 
 use crate::fixture::*;
+use crate::request_log::{Request, RequestLog};
 
 const LONG_TTL: Duration = Duration::from_secs(60);
 
@@ -41,8 +42,9 @@ async fn the_first_deadline_is_measured_from_before_the_client_connected() {
 
 /// The server that accepted the connection may be following a deposed leader.
 #[tokio::test]
-async fn renewal_over_a_temporary_connection_only_counts_a_tick_later() {
+async fn renewal_over_a_temporary_connection_needs_a_transaction_and_counts_a_tick_later() {
     let server = server().await;
+    let new = RequestLog::start(server.endpoint()).await;
     let old = Proxy::start(&server.endpoint()).await;
     let records = Records::new(&[old.endpoint()]);
     let config = ZooKeeperConfig::new([HOST]).resolver(records.resolver()).tick(TICK);
@@ -54,8 +56,9 @@ async fn renewal_over_a_temporary_connection_only_counts_a_tick_later() {
     old.cut();
     until_suspect(&*session).await;
     clock_handle.advance(TICK * 4);
-    records.set(&[server.endpoint()]);
+    records.set(std::slice::from_ref(&new.endpoint));
     until_live(&*session).await;
+    assert!(new.take().contains(&Request::Check));
     assert_eq!(deadline_of(&*session), first_deadline);
 
     clock_handle.advance(TICK);

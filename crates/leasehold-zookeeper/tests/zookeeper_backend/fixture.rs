@@ -16,9 +16,11 @@ pub(crate) use leasehold_fixtures::contract::{
 };
 pub(crate) use leasehold_fixtures::relay;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_testkit::TEST_TIMEOUT;
 pub(crate) use leasehold_testkit::soon;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 use zookeeper_client::Client;
 
 /// The TTL of sessions that must survive, even on a busy machine.
@@ -31,6 +33,11 @@ pub(crate) const TICK: Duration = Duration::from_millis(500);
 pub(crate) async fn server() -> &'static ZooKeeperServer {
     static SERVER: OnceCell<ZooKeeperServer> = OnceCell::const_new();
     SERVER.get_or_init(|| ZooKeeperServer::start(ServerOptions::default())).await
+}
+
+/// Returns options that let a server keep serving for two minutes after losing its peers.
+pub(crate) fn long_sync_limit_options() -> ServerOptions {
+    ServerOptions::default().config_line("syncLimit=240")
 }
 
 pub(crate) fn backend(endpoint: &str) -> ZooKeeperBackend {
@@ -139,4 +146,19 @@ pub(crate) async fn stays_pending(future: &mut (impl Future + Unpin)) -> bool {
 pub(crate) async fn watches(server: &ZooKeeperServer) -> usize {
     // Each path is followed by the sessions that watch it, indented.
     server.four_letter("wchp").await.lines().filter(|line| line.starts_with('\t')).count()
+}
+
+/// Repeats `operation` until it returns `expected`, and fails after the test timeout.
+pub(crate) async fn assert_eventually<T: PartialEq + std::fmt::Debug>(
+    expected: T,
+    operation: impl AsyncFn() -> T,
+) {
+    let start = Instant::now();
+    loop {
+        let found = soon(operation()).await;
+        if found == expected {
+            return;
+        }
+        assert!(start.elapsed() < TEST_TIMEOUT, "{found:?} instead of {expected:?}");
+    }
 }

@@ -313,16 +313,35 @@ async fn follower_without_leader_cannot_renew_a_session() {
     cluster.node((leader + 2) % 3).pause();
     cluster.node(leader).pause();
 
-    let liveness = session.liveness();
+    assert_lost_without_renewal(&*session).await;
+    cluster.node(leader).resume();
+}
+
+/// As far as the leader can tell, the others may have replaced it as soon as they fell silent.
+#[tokio::test]
+async fn leader_without_quorum_cannot_renew_a_holders_session() {
+    let cluster = ZooKeeperCluster::start(long_sync_limit_options()).await;
+    let leader = cluster.leader().await;
+    let ns = namespace();
+    let session = open_at(vec![cluster.node(leader).endpoint()], &ns, SHORT_TTL * 2).await;
+    enqueue(&*session.queue(&lock(&ns, "a")), &AttemptIds::new().unwrap()).await;
+
+    cluster.node((leader + 1) % 3).pause();
+    cluster.node((leader + 2) % 3).pause();
+
+    assert_lost_without_renewal(&*session).await;
+}
+
+/// Waits for the deadline to pass, checking that it is never more than a TTL from the call.
+async fn assert_lost_without_renewal(session: &dyn Session) {
     let mut states = session.liveness().subscribe();
-    let provable = liveness.clock().now() + SHORT_TTL;
+    let provable = session.liveness().clock().now() + session.ttl();
     let lost = soon(states.wait_for(|state| match state {
         Liveness::Live { until } | Liveness::Suspect { until } => {
-            assert!(*until < provable, "renewed without the leader");
+            assert!(*until < provable, "renewed without a quorum");
             false
         }
         Liveness::Lost(_) => true,
     }));
     assert_eq!(*lost.await.unwrap(), Liveness::Lost(LossReason::DeadlinePassed));
-    cluster.node(leader).resume();
 }

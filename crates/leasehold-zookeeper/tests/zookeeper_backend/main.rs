@@ -5,6 +5,7 @@
 mod access;
 mod clock_jumps;
 mod costs;
+mod current_answers;
 mod deadlines;
 mod defaults;
 mod dns;
@@ -29,3 +30,4 @@ mod shared_client;
 mod shared_cluster;
 mod spawner;
 mod stale_reads;
+mod ticks;

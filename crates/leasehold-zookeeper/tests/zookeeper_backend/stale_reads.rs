@@ -1,26 +1,23 @@
-//! Decisions on a leader that serves stale reads, even after a `sync`.
+//! Changes on a leader that serves stale reads, even after a `sync`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt, join};
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, WithdrawOutcome};
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueStatus, KeyKind, KeyPath, LockBackend, WithdrawOutcome,
+};
 use leasehold_core::{Coordinator, Error, ErrorKind};
 use leasehold_fixtures::network::Network;
-use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
+use leasehold_fixtures::servers::{ZooKeeperCluster, ZooKeeperServer};
 use leasehold_fixtures::{long_timeout_builder, until};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::fixture::*;
-use crate::request_log::Request::Transaction;
+use crate::request_log::Request::Check;
 use crate::request_log::RequestLog;
-
-/// Returns options that let a leader keep serving for two minutes without its followers.
-fn long_sync_limit_options() -> ServerOptions {
-    ServerOptions::default().config_line("syncLimit=240")
-}
 
 /// Returns the number of transactions that a leader has proposed, committed or not.
 async fn proposals(leader: &ZooKeeperServer) -> u64 {
@@ -102,7 +99,7 @@ async fn invalidate(coordinator: &Coordinator) -> u64 {
 }
 
 #[tokio::test]
-async fn no_op_updates_send_a_transaction_but_reads_do_not() {
+async fn no_op_updates_are_confirmed_but_writes_are_not() {
     let log = RequestLog::start(server().await.endpoint()).await;
     let coordinator = coordinator([log.endpoint.clone()], &namespace()).await;
     let version = prepare(&coordinator).await;
@@ -111,17 +108,17 @@ async fn no_op_updates_send_a_transaction_but_reads_do_not() {
         log.take();
         let outcome = change.call(&coordinator, version + 1).await;
         assert_eq!(outcome.map_err(|error| error.kind()), change.outcome_if_skipped(), "{change:?}");
-        assert!(log.take().contains(&Transaction), "{change:?}");
+        assert!(log.take().contains(&Check), "{change:?}");
     }
 
-    assert!(coordinator.barrier("set").is_set().await.unwrap());
-    coordinator.barrier("lifted").wait().await.unwrap();
+    coordinator.barrier("set").lift().await.unwrap();
+    coordinator.latch("open", 1).reset().await.unwrap();
     // An outdated version can never become current again.
     assert_eq!(
         coordinator.register("old").compare_and_set(version - 1, "").await.unwrap_err().kind(),
         ErrorKind::Conflict
     );
-    assert!(!log.take().contains(&Transaction));
+    assert!(!log.take().contains(&Check));
 }
 
 #[tokio::test]
@@ -138,6 +135,7 @@ async fn no_op_updates_fail_on_a_deposed_leader() {
     };
     // An unanswered transaction blocks its session, so each call gets a session of its own.
     let stale = join_all(Change::ALL.map(|_| connect())).await;
+    let witness = open(&cluster.node(leader).endpoint(), &ns).await;
     prepare(&stale[0]).await;
 
     // The leader does not see its followers restart and elect a new leader.
@@ -146,7 +144,8 @@ async fn no_op_updates_fail_on_a_deposed_leader() {
     join_all(followers.map(ZooKeeperServer::restart)).await;
     let current = coordinator(followers.map(ZooKeeperServer::endpoint), &ns).await;
     let version = invalidate(&current).await;
-    assert!(!stale[0].barrier("lifted").is_set().await.unwrap(), "the old leader serves a stale read");
+    let barrier = KeyPath::new(&ns, KeyKind::Barrier, "lifted").unwrap();
+    assert_eq!(witness.read_unconfirmed(&barrier).await.unwrap(), None, "the old leader is still serving");
 
     let calls = Change::ALL.iter().zip(&stale).map(|(change, coordinator)| change.call(coordinator, version));
     let outcomes = soon(join_all(calls)).await;
@@ -210,7 +209,7 @@ async fn looking_up_an_unconfirmed_entry_sends_a_transaction_first() {
             enqueue_exclusive(&*queue, attempt).await;
         }
 
-        assert_eq!(log.take().first(), Some(&Transaction), "withdraws: {withdraws}");
+        assert_eq!(log.take().first(), Some(&Check), "withdraws: {withdraws}");
     }
 }
 
@@ -233,7 +232,9 @@ async fn an_entry_is_found_even_if_a_sync_overtakes_its_create_request() {
 
     for withdraws in [false, true] {
         let first_route = route_to(near);
-        let session = open(&balancer.local_addr().unwrap().to_string(), &ns).await;
+        // With a short tick, a renewal's transaction would block the session.
+        let backend = backend(&balancer.local_addr().unwrap().to_string()).tick(TTL / 2);
+        let session = soon(retry_transient(|| backend.open_session(options(&ns)))).await;
         let path = lock(&ns, &withdraws.to_string());
         let queue = session.queue(&path);
         let holder = enqueue(&*queue, &ids).await;
@@ -253,7 +254,7 @@ async fn an_entry_is_found_even_if_a_sync_overtakes_its_create_request() {
         drop(first_route);
         assert_eq!(kind(soon(creation).await), BackendErrorKind::Indeterminate);
         let _second_route = route_to(leader);
-        retry_transient(|| session.read(&path)).await;
+        retry_transient(|| session.read_unconfirmed(&path)).await;
         assert_eq!(attempts(&*queue).await, [holder], "the `sync` of the read has overtaken the creation");
 
         let search = async {

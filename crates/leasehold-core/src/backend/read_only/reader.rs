@@ -16,7 +16,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// Each method follows the same contract as its counterpart in [`Session`](crate::backend::Session)
 /// or [`Queue`](crate::backend::Queue). None of them may change the service's data, so entries from
-/// expired sessions are hidden rather than removed.
+/// expired sessions are hidden rather than removed. If only a write can prove that an answer is
+/// current, get as close as you can without one.
 ///
 /// # Errors
 /// Methods fail with the general errors listed under `Session`. After `SessionLost`, the engine

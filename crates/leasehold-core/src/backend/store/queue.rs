@@ -73,7 +73,7 @@ impl<S: Store> StoreQueue<S> {
 
     fn replica(&self, scope: QueueScope) -> QueueTask<S> {
         let scope = match scope {
-            QueueScope::Whole | QueueScope::Observed => ReplicaScope::Whole,
+            QueueScope::Whole | QueueScope::CaughtUp | QueueScope::Observed => ReplicaScope::Whole,
             QueueScope::Own(_) => ReplicaScope::Own,
         };
         self.session.replicas.queue(&self.path, scope)

@@ -5,7 +5,8 @@
 //! 1. The task alternates between updating the [known entries](super::known_entries) and waiting
 //!    for the next [`Trigger`].
 //! 2. The task reads everything again in a new session, after an error or a reconnection, and for a
-//!    new ticket. It takes the ticket before it reads.
+//!    new ticket. It takes the ticket before it reads, and lets a server that may be behind catch
+//!    up first.
 //! 3. Notifications can be lost even without a reconnection, in which case the session's
 //!    [reconciliation](crate::engine::reconciliation) repairs the listing. Three times per TTL, the
 //!    task also reads one entry in rotation, to detect a new value or a removed leader.
@@ -151,6 +152,9 @@ impl QueueWatcher {
             if trigger == Trigger::Refresh {
                 watch_state.reconnections.mark_unchanged();
                 ticket = *self.tickets.borrow_and_update();
+                if !self.engine.backend.capabilities().fresh_reads {
+                    queue.view(QueueScope::CaughtUp, &mut |_| {}).await?;
+                }
                 watch_state.known.forget_all().await;
             }
             let Listing { revision, entries } = watch_state.known.update(trigger).await?;

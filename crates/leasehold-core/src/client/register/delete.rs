@@ -13,14 +13,12 @@
 //!    - Any other content may have been created after our deletion. Starting over could delete
 //!      twice, so the result is [`ErrorKind::Indeterminate`].
 //! 4. A deletion also removes a placeholder, but doesn't start over if a writer got there first.
-//! 5. Only a read that can't be stale proves that there is no value (`Session` contract, clause 5).
-//! 6. Once the future is dropped, no new deletion starts, but one that has already started may
+//! 5. Once the future is dropped, no new deletion starts, but one that has already started may
 //!    still be applied.
 
 use crate::client::key_handle::KeyHandle;
 use crate::client::register::record::{RegisterRecord, without_placeholder};
 use crate::client::requests::request_idempotent;
-use crate::contract::key_path::KeyPath;
 use crate::contract::session::{DeleteOutcome, VersionedValue};
 use crate::error::{Error, ErrorKind};
 
@@ -54,7 +52,7 @@ impl KeyHandle {
         let mut backoff = self.conflict_backoff();
 
         loop {
-            let stored = self.read_for_deletion(operation, &register).await?;
+            let stored = self.read_register(operation, &register).await?;
             let value = without_placeholder(stored.as_ref()).cloned();
             let has_value = value.is_some();
             check(value).await?;
@@ -65,21 +63,6 @@ impl KeyHandle {
                 _ => return Ok(has_value),
             }
         }
-    }
-
-    /// Reads the register. The result can only be stale if it has a value.
-    async fn read_for_deletion(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-    ) -> Result<Option<VersionedValue>, Error> {
-        let stored = self.read_register(operation, register).await?;
-        let has_value = without_placeholder(stored.as_ref()).is_some();
-        if has_value || self.coordinator().capabilities().fresh_reads {
-            return Ok(stored);
-        }
-
-        self.read_register_confirmed(operation, register).await
     }
 
     /// Deletes the register at `version`. Returns `true` if it was this call that deleted it.

@@ -9,7 +9,7 @@ use crate::contract::session::{DeleteOutcome, RegisterWrite, RegisterWriteOutcom
 use crate::error::Error;
 
 impl KeyHandle {
-    /// Reads a register.
+    /// Reads a register's current value.
     ///
     /// # Errors
     /// The same errors as [`KeyHandle::read_with_retry`].
@@ -26,12 +26,12 @@ impl KeyHandle {
         .await
     }
 
-    /// Reads a register without ever returning a stale result. Use this before deciding to skip a
-    /// change.
+    /// Reads a register, possibly missing changes that this session hasn't seen. Don't let the
+    /// result reach the application.
     ///
     /// # Errors
     /// The same errors as [`KeyHandle::read_with_retry`].
-    pub(crate) async fn read_register_confirmed(
+    pub(crate) async fn read_register_unconfirmed(
         &self,
         operation: &'static str,
         register: &KeyPath,
@@ -39,7 +39,7 @@ impl KeyHandle {
         let register = register.clone();
         self.read_with_retry(operation, move |live| {
             let register = register.clone();
-            async move { live.session.read_confirmed(&register).await }
+            async move { live.session.read_unconfirmed(&register).await }
         })
         .await
     }

@@ -105,7 +105,8 @@ impl PartyView {
             return Ok(known.clone());
         }
 
-        let register = live.session.read(&self.register).await?;
+        // This follows the party's own write, and the party watches the register for later changes.
+        let register = live.session.read_unconfirmed(&self.register).await?;
         let version = register.as_ref().map_or(0, |register| register.version);
         let known = (version, Round::read(register.as_ref())?);
 

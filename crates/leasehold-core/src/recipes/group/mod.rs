@@ -129,8 +129,7 @@ impl Group {
 
     /// Lists the members in the order in which they joined.
     ///
-    /// If a member joins or leaves through this session, the list reflects the change immediately.
-    /// Depending on the backend, changes made by other sessions may appear slightly later.
+    /// The list reflects every change that any client completed before the call.
     ///
     /// # Errors
     /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.

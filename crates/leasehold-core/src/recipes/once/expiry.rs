@@ -100,7 +100,7 @@ impl Once {
     async fn recent_times(&self, operation: &'static str) -> Result<RecentTimes, Error> {
         let coordinator = self.key.coordinator();
         let path = KeyPath::recent_times(coordinator.namespace());
-        let stored = self.key.read_register(operation, &path).await?;
+        let stored = self.key.read_register_unconfirmed(operation, &path).await?;
 
         let (host, now) = self.local_time();
         let recent = stored.as_ref().map(|stored| RecentTimes::decode(&stored.value)).unwrap_or_default();
@@ -124,7 +124,7 @@ impl Once {
         path: &KeyPath,
         times: &RecentTimes,
     ) -> Result<(), Error> {
-        let Some(stored) = self.key.read_register(operation, path).await? else { return Ok(()) };
+        let Some(stored) = self.key.read_register_unconfirmed(operation, path).await? else { return Ok(()) };
 
         let (host, now) = self.local_time();
         let Some(record) = Record::decode(&stored.value) else { return Ok(()) };

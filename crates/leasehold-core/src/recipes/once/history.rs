@@ -136,7 +136,7 @@ impl Once {
         let path = self.record_path(OPERATION)?;
         self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
 
-        let stored = self.key.read_register_confirmed(OPERATION, &path).await?;
+        let stored = self.key.read_register(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let valid_record = record.filter(|record| !self.is_expired(record));
 

@@ -96,7 +96,7 @@ impl Once {
         now: SystemTime,
     ) -> Result<(), Error> {
         let path = self.record_path(operation)?;
-        let Some(stored) = self.key.read_register(operation, &path).await? else { return Ok(()) };
+        let Some(stored) = self.key.read_register_unconfirmed(operation, &path).await? else { return Ok(()) };
 
         let Some(mut record) = Record::decode(&stored.value) else { return Ok(()) };
         if record.attempt != attempt || record.expires_at.is_some() {

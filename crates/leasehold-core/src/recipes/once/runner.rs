@@ -63,7 +63,9 @@ impl Once {
         W: Future<Output = Result<R, E>>,
         R: JobResult,
     {
-        let (version, found) = self.read_record(operation).await?;
+        // The session has seen the grant, so it also sees what the previous runner recorded.
+        let stored = self.key.read_register_unconfirmed(operation, &self.record_path(operation)?).await?;
+        let (version, found) = self.versioned_record(operation, stored)?;
         if let Some(done) = found.filter(|found| !self.is_expired(found)) {
             return Ok(Ok(done.into()));
         }

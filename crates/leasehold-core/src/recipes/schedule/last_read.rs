@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::encoding::read_state;
+use super::encoding::decode_state;
 use super::state::State;
 use super::{OPERATION, Schedule};
 use crate::observability::{Reporter, ScheduleEvent};
@@ -72,8 +72,8 @@ impl LastRead {
 
             // Ignore errors: the leader reports an unreadable state, and the session reports an
             // outage.
-            let read = read_state(register, OPERATION).await;
-            if let Ok(state) = read {
+            let Ok(stored) = register.read_record_unconfirmed(OPERATION).await else { continue };
+            if let Ok(state) = decode_state(register, OPERATION, &stored) {
                 self.update(schedule, state.as_ref());
             }
         }

@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use super::{PERMIT, rounds, stagger, while_stalled};
 use crate::contract::guarded_writes::{WriteKind, guarded, place};
 use crate::contract::queue_client::*;
-use crate::contract::registers::{apply, read_confirmed};
+use crate::contract::registers::{apply, read};
 
 const MAX_WRITES_PER_ROUND: usize = 50;
 
@@ -74,12 +74,12 @@ impl Race<'_> {
             has_ended.set(true);
 
             let register = being_written.borrow().clone();
-            let seen = read_confirmed(rival, &register).await;
+            let seen = read(rival, &register).await;
             (register, seen)
         };
         let ((), (register, seen)) = join(writing, taking_over).await;
 
-        let stored = read_confirmed(rival, &register).await;
+        let stored = read(rival, &register).await;
         assert_eq!(stored, seen, "round {round}: a write landed after its hold had ended ({kind:?})");
     }
 }
@@ -156,11 +156,11 @@ pub(crate) async fn a_stalled_guarded_write_is_not_applied_after_the_hold_ends(f
         let writing = holder.session.write(&register, guarded(&held, if_version));
         let taking_over = async {
             rival.withdraw(held.attempt).await;
-            read_confirmed(&rival.session, &register).await
+            read(&rival.session, &register).await
         };
         let (reply, seen) = while_stalled(&fixture, writing, taking_over).await;
 
-        let stored = read_confirmed(&rival.session, &register).await;
+        let stored = read(&rival.session, &register).await;
         assert_eq!(stored, seen, "a write landed after its hold had ended ({kind:?}, {reply:?})");
     }
 }

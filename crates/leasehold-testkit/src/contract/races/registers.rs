@@ -11,7 +11,7 @@ use super::{competitors, rounds, stagger};
 use crate::contract::deletion::try_delete;
 use crate::contract::guarded_writes::place;
 use crate::contract::queue_client::*;
-use crate::contract::registers::{apply, put, read, read_confirmed};
+use crate::contract::registers::{apply, put, read, read_unconfirmed};
 
 pub(crate) async fn exactly_one_conditional_change_succeeds_per_version(fixture: Fixture) {
     let clients = competitors(&fixture, 4).await;
@@ -41,7 +41,7 @@ pub(crate) async fn exactly_one_conditional_change_succeeds_per_version(fixture:
             let new_versions: Vec<u64> = join_all(changes).await.into_iter().flatten().collect();
             assert_eq!(new_versions.len(), 1, "round {round}: exactly one change to a version must succeed");
 
-            let stored = read_confirmed(&clients[0].session, &register).await;
+            let stored = read(&clients[0].session, &register).await;
             version = stored.map_or(0, |stored| stored.version);
             assert_eq!(version, new_versions[0], "round {round}: a refused change was applied");
         }
@@ -73,9 +73,9 @@ pub(crate) async fn register_reads_are_monotonic(fixture: Fixture) {
             for _ in 0..2 {
                 let known = newest.get();
                 let stored = if has_fresh_reads && round % 2 == 0 {
-                    read(&client.session, &register).await
+                    read_unconfirmed(&client.session, &register).await
                 } else {
-                    read_confirmed(&client.session, &register).await
+                    read(&client.session, &register).await
                 };
 
                 let stored = stored.expect("the register exists");

@@ -13,6 +13,7 @@ use crate::contract::TestService;
 use crate::fixture::{
     Fixture, WATCH_SETUP_TIME, acquire_and_release, granted, release_when_granted, soon, spawn,
 };
+use crate::is_busy;
 use crate::recipes::helpers::{spawn_lock, spawn_read};
 
 pub(super) async fn holders_detect_lock_loss_without_notifications(service: Arc<dyn TestService>) {
@@ -45,6 +46,7 @@ pub(super) async fn waiters_make_progress_without_notifications(service: Arc<dyn
             parties_enter_and_leave_a_double_barrier,
             an_observer_follows_the_leader,
             an_observer_follows_the_members,
+            answers_are_current,
         ]
     );
 }
@@ -237,4 +239,28 @@ async fn an_observer_follows_the_members(scenario: &Scenario) {
     wait_for_members(&mut stream, &["new"]).await;
     member.release().await.expect("released");
     wait_for_members(&mut stream, &[]).await;
+}
+
+async fn answers_are_current(scenario: &Scenario) {
+    let asker = scenario.coordinator().await;
+    let other = scenario.direct_coordinator().await;
+    let guard = other.mutex(NAME).lock().await.expect("locked");
+
+    // Give the asker every reason to cache the old state.
+    let mut leaders = asker.election(NAME).watch().expect("a valid name");
+    let mut members = asker.group(NAME).watch().expect("a valid name");
+    wait_for_leader(&mut leaders, None).await;
+    wait_for_members(&mut members, &[]).await;
+    assert!(asker.election(NAME).leader().await.expect("answered").is_none());
+    assert!(is_busy(asker.mutex(NAME).try_lock().await));
+    scenario.drop_notifications().await;
+
+    let _leadership = other.election(NAME).campaign().await.expect("elected");
+    assert!(asker.election(NAME).leader().await.expect("answered").is_some(), "the leader was missed");
+
+    let _member = other.group(NAME).join("").await.expect("joined");
+    assert_eq!(asker.group(NAME).members().await.expect("answered").len(), 1);
+
+    guard.release().await.expect("released");
+    asker.mutex(NAME).try_lock().await.expect("the lock is free").release().await.expect("released");
 }
