@@ -59,7 +59,8 @@ async fn renewal_detects_a_deleted_session_key() {
     assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
 }
 
-/// A client supplied by the application takes a different code path to renew the lease.
+/// A client supplied by the application takes a different code path to renew the lease, and etcd's
+/// proxy builds its own replies.
 #[tokio::test]
 async fn renewals_extend_the_deadline_until_the_lease_is_revoked() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -83,7 +84,8 @@ async fn renewals_extend_the_deadline_until_the_lease_is_revoked() {
     };
 
     let provided = EtcdBackend::from_client(admin(&server).await);
-    tokio::join!(check(backend(&server.endpoint())), check(provided));
+    let proxy = GrpcProxy::start(&server).await;
+    tokio::join!(check(backend(&server.endpoint())), check(provided), check(backend(&proxy.endpoint)));
 }
 
 /// etcd's proxy replies with the remaining time if it can't renew the lease. We get the same kind

@@ -15,6 +15,7 @@ mod maintenance;
 mod once_records;
 mod overload;
 mod registers;
+mod replaced_leader;
 mod restores;
 mod reverse_proxy;
 mod shared_cluster;
