@@ -228,7 +228,7 @@ nightly monitoring 'examples' ci/steps/monitoring.sh
 nightly byte-sweep 'etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
 nightly fuzzing 'etcd zookeeper redis fuzz' fuzzing
-nightly mutants 'core memory etcd zookeeper postgres testkit' ci/steps/mutants.sh
+nightly mutants 'core memory etcd zookeeper redis postgres testkit' ci/steps/mutants.sh
 nightly costs 'memory micro' ci/steps/engine-cost.sh
 for service in etcd zookeeper redis; do
     nightly "chaos-$service" "$service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6

@@ -53,7 +53,7 @@ impl RedisBackend {
     /// Creates a backend without connecting.
     ///
     /// Each session opens its own connection, plus a second one while it is waiting for a lock.
-    /// Setting [`RedisConfig::replicas`] adds one more connection per session.
+    /// Setting [`RedisConfig::replicas`] adds two more connections per session.
     ///
     /// # Errors
     /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is malformed or

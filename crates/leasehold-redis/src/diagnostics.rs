@@ -61,7 +61,7 @@ pub(crate) fn server_report(
 
     if settings.primary && settings.replicas < required_replicas {
         let what = format!(
-            "replicas={required_replicas}, but the server has {}: it cannot grant locks or confirm writes",
+            "replicas={required_replicas}, but the server has {}: it cannot grant or renew locks, or confirm writes",
             settings.replicas
         );
         // In a cluster, another primary may serve the namespace.

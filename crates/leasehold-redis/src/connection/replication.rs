@@ -5,17 +5,20 @@
 //! 1. `WAIT` counts the Redis replicas that have received the last write made *on the same
 //!    connection*. Because Redis replicates in order, they also have every earlier write from any
 //!    client.
-//! 2. A script that needs confirmation therefore runs on the [`WaitConnection`] and performs a
+//! 2. A script that needs confirmation therefore runs on a [`WaitConnection`] and performs a
 //!    write. Its [`Receipt`] waits on the same socket, and hence on the same server. A read-only
 //!    script repeats a write (`touch.lua`).
-//! 3. `WAIT` blocks its connection. Renewals and releases use the main connection, so they never
-//!    wait.
+//! 3. `WAIT` blocks its connection, so releases use the main connection and each [`Lane`] has its
+//!    own. The renewals of several single-key locks do share one, but the Redis replicas couldn't
+//!    confirm a later renewal before the one that is waiting anyway.
 //! 4. The `WAIT` requests are numbered *rounds*, and only a single round is in flight. A receipt
 //!    notes the newest round after its script's reply, and accepts the result of any later round.
 //!    As a result, any number of concurrent receipts wait for at most two rounds.
 //! 5. A round lasts at most half the request timeout, so a script behind it still has time.
 //! 6. A round is a shared future. If all its receipts are dropped, the next receipt completes it.
 //!    The `round` lock is never held across an await.
+//! 7. A primary that has been replaced keeps accepting writes, while the key expires on its
+//!    successor. A renewal therefore only extends a local deadline once it is confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +35,31 @@ use crate::error::{Idempotency, backend_error, corrupt};
 
 const WHAT: &str = "waiting for replicas";
 
-/// An unused connection is replaced after this time, because a firewall may have dropped it.
-const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
+/// The kind of script that a [`WaitConnection`] carries.
+#[derive(Clone, Copy)]
+pub(super) enum Lane {
+    /// Grants and register operations.
+    Requests,
+    /// Renewals, and the script that opens a session.
+    Renewals,
+}
 
-/// A second connection to the primary, for scripts that wait for Redis replicas.
+impl Lane {
+    /// Returns how long a connection can be unused before we assume that a firewall has dropped it.
+    fn max_idle_time(self) -> Duration {
+        match self {
+            Self::Requests => Duration::from_secs(60),
+            // An unanswered renewal is repeated in time, whereas a server that refuses new
+            // connections would cost us the locks.
+            Self::Renewals => Duration::MAX,
+        }
+    }
+}
+
+/// An extra connection to the primary, for scripts that wait for Redis replicas.
 pub(crate) struct WaitConnection {
     pub(super) opened: Arc<OpenClient>,
+    lane: Lane,
     endpoint: Endpoint,
     replicas: u32,
     round_timeout: Duration,
@@ -64,6 +86,7 @@ impl WaitConnection {
     /// Checks for permission to run `WAIT`, so that a refusal surfaces before anything is written.
     pub(super) async fn new(
         opened: OpenClient,
+        lane: Lane,
         endpoint: Endpoint,
         replicas: u32,
         request_timeout: Duration,
@@ -72,6 +95,7 @@ impl WaitConnection {
 
         Ok(Self {
             opened: Arc::new(opened),
+            lane,
             endpoint,
             replicas,
             round_timeout: request_timeout / 2,
@@ -84,7 +108,7 @@ impl WaitConnection {
     pub(super) fn try_reuse(&self) -> bool {
         let mut used_at = self.used_at.lock();
         let has_failed = matches!(self.round.lock().confirmed.peek(), Some(Err(_)));
-        if has_failed || self.opened.is_closed() || used_at.elapsed() > MAX_IDLE_TIME {
+        if has_failed || self.opened.is_closed() || used_at.elapsed() > self.lane.max_idle_time() {
             return false;
         }
 

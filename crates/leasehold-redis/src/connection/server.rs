@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! The wait connection is opened under its lock, so concurrent callers share the result. Callers
+//! A wait connection is opened under its own lock, so concurrent callers share the result. Callers
 //! set the timeouts. A dropped caller closes its new socket, and the next caller connects again.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::backoff::ConnectBackoff;
 use super::dialer::{Dialer, OpenClient};
-use super::replication::WaitConnection;
+use super::replication::{Lane, WaitConnection};
 
 pub(super) struct ServerConnection {
     pub(super) generation: u64,
@@ -22,19 +22,44 @@ pub(super) struct ServerConnection {
     /// All addresses of the endpoint's host.
     pub(super) candidates: Endpoints,
     pub(super) opened: Arc<OpenClient>,
-    pub(super) wait_connection: Mutex<(Option<Arc<WaitConnection>>, ConnectBackoff)>,
+    for_requests: WaitSlot,
+    for_renewals: WaitSlot,
 }
 
+type WaitSlot = Mutex<(Option<Arc<WaitConnection>>, ConnectBackoff)>;
+
 impl ServerConnection {
-    /// Returns the wait connection, connecting first if necessary.
+    pub(super) fn new(
+        generation: u64,
+        endpoint: Endpoint,
+        candidates: Endpoints,
+        opened: OpenClient,
+    ) -> Self {
+        Self {
+            generation,
+            endpoint,
+            candidates,
+            opened: Arc::new(opened),
+            for_requests: WaitSlot::default(),
+            for_renewals: WaitSlot::default(),
+        }
+    }
+
+    /// Returns the lane's wait connection, connecting first if necessary.
     pub(super) async fn wait_connection(
         &self,
+        lane: Lane,
         dialer: &Dialer,
         what: &str,
         request_timeout: Duration,
     ) -> Result<Arc<WaitConnection>, BackendError> {
         let asked_at = Instant::now();
-        let (current, backoff) = &mut *self.wait_connection.lock().await;
+        let slot = match lane {
+            Lane::Requests => &self.for_requests,
+            Lane::Renewals => &self.for_renewals,
+        };
+
+        let (current, backoff) = &mut *slot.lock().await;
         if let Some(current) = current {
             let is_reused = current.try_reuse();
             if is_reused {
@@ -46,12 +71,12 @@ impl ServerConnection {
             let opened = dialer.open(what, &self.endpoint).await;
             if opened.is_err() {
                 // If the server is gone, this request closes the main connection. Otherwise that
-                // connection stays open for renewals.
+                // connection stays open for releases.
                 let _ = self.opened.request(&redis::cmd("PING")).await;
             }
 
             let replicas = dialer.config().required_replicas();
-            WaitConnection::new(opened?, self.endpoint.clone(), replicas, request_timeout).await
+            WaitConnection::new(opened?, lane, self.endpoint.clone(), replicas, request_timeout).await
         };
 
         let opened = backoff.run(asked_at, Box::pin(opening)).await?;

@@ -30,7 +30,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// [`Coordinator`](leasehold_core::Coordinator), whose locks are fair, provide fencing tokens and
 /// don't rely on polling.
 ///
-/// The client is cheap to clone, and all of its clones and locks share a connection.
+/// The client is cheap to clone, and all of its clones and locks share their connections.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }

@@ -196,6 +196,10 @@ pub(super) fn parse_done(what: &str, reply: &Reply) -> Result<bool, BackendError
     }
 }
 
+fn is_done(reply: &Reply) -> bool {
+    reply.first().is_some_and(|word| word == b"done")
+}
+
 fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(20), Duration::from_millis(500))
 }
@@ -215,7 +219,7 @@ impl KeyOwner {
             args,
         };
 
-        let reply = self.connection.renew(self.ttl, &call).await?;
+        let reply = self.connection.renew(self.ttl, &call, is_done).await?;
         let is_extended = parse_done(WHAT, &reply)?;
         if is_extended {
             Ok(Renewal::Granted(self.ttl))

@@ -1,13 +1,13 @@
-//! The `replicas` option, which makes grants and writes wait for Redis replicas.
+//! The `replicas` option, which makes grants, writes and renewals wait for Redis replicas.
 
 use std::time::Duration;
 
 use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, Error, ErrorKind};
-use leasehold_core::backend::{BackendErrorKind, KeyKind, Severity};
+use leasehold_core::backend::{BackendErrorKind, Clock, KeyKind, LockBackend, SessionOptions, Severity};
 use leasehold_fixtures::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
-use leasehold_redis::RedisConfig;
+use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 
@@ -19,6 +19,9 @@ const SHORT_TIMEOUT: &str = "replicas=1&ttl=60s&request_timeout=2s";
 
 /// Options with which `WAIT` never times out during a test.
 const LONG_TIMEOUT: &str = "replicas=1&ttl=60s&request_timeout=10m";
+
+/// The TTL of a holder that must renew during a test, but never lose its lock.
+const RENEWED_TTL: Duration = Duration::from_secs(30);
 
 /// A primary with a Redis replica.
 struct Pair {
@@ -49,17 +52,29 @@ impl Pair {
         self.replica.command(&["CONFIG", "SET", "masterauth", ""]).await;
     }
 
-    /// Waits until a `WAIT` blocks at the primary.
+    /// Returns the ids of the primary's connections that are blocked in `WAIT`.
+    async fn blocked_clients(&self) -> Vec<String> {
+        let clients = self.primary.command(&["CLIENT", "LIST"]).await.text();
+        let blocked = clients.lines().filter(|client| client.contains(" flags=b "));
+        blocked.map(|client| client.split(' ').next().unwrap().to_owned()).collect()
+    }
+
     async fn until_blocked(&self) {
-        until(async || {
-            !self.primary.command(&["INFO", "clients"]).await.text().contains("blocked_clients:0")
-        })
-        .await;
+        until(async || !self.blocked_clients().await.is_empty()).await;
     }
 }
 
 async fn connect(endpoint: &str, options: &str) -> Coordinator {
     leasehold::connect(&format!("redis://{endpoint}?{options}")).await.unwrap()
+}
+
+async fn connect_single_key(endpoint: &str, options: &str) -> SingleKeyClient {
+    SingleKeyClient::from_url(format!("redis://{endpoint}?{options}")).unwrap().connect().await.unwrap()
+}
+
+/// Returns the time at which a session expires on `server`.
+async fn expiry_at(server: &RedisServer, session: &str) -> String {
+    server.command(&["ZSCORE", &key("sessions"), session]).await.text()
 }
 
 #[track_caller]
@@ -254,21 +269,82 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
 }
 
 #[tokio::test]
-async fn a_blocked_wait_command_does_not_delay_renewals_or_releases() {
+async fn a_blocked_grant_does_not_delay_renewals_or_releases() {
     let pair = Pair::start().await;
-    let coordinator = pair.connect("replicas=1&ttl=9s&request_timeout=10m").await;
+    let coordinator = pair.connect(&format!("replicas=1&ttl={RENEWED_TTL:?}&request_timeout=10m")).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
     pair.cut().await;
     let waiting = spawn_lock(coordinator.mutex("b"));
     pair.until_blocked().await;
     let session = session_of(&coordinator).unwrap();
-    let waits = pair.primary.command_calls("wait").await;
-    let expiry = async || pair.primary.command(&["ZSCORE", &key("sessions"), &session]).await.text();
-    let before = expiry().await;
-    until(async || expiry().await != before).await;
+    let grant = pair.blocked_clients().await.remove(0);
+    let before = expiry_at(&pair.primary, &session).await;
+    until(async || expiry_at(&pair.primary, &session).await != before).await;
     soon(guard.release()).await.unwrap();
     assert!(!waiting.is_finished());
-    assert_eq!(pair.primary.command_calls("wait").await, waits, "the first WAIT still blocks");
+    assert!(pair.blocked_clients().await.contains(&grant), "the first WAIT still blocks");
+}
+
+#[tokio::test]
+async fn a_blocked_renewal_does_not_delay_requests_or_releases() {
+    let pair = Pair::start().await;
+    let keys = connect_single_key(&pair.primary.endpoint(), LONG_TIMEOUT).await;
+    let guard = keys.lock("key").ttl(RENEWED_TTL).lock().await.unwrap();
+    pair.cut().await;
+    pair.until_blocked().await;
+
+    assert!(is_busy(soon(keys.lock("key").try_lock()).await));
+    assert!(!pair.blocked_clients().await.is_empty(), "the renewal is still waiting");
+    soon(guard.release()).await.unwrap();
+
+    assert_eq!(pair.primary.keys("key").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_session_on_a_replaced_primary_is_lost_before_the_next_grant() {
+    let pair = Pair::start().await;
+    let holder = pair.connect(&format!("replicas=1&ttl={TTL:?}")).await;
+    let guard = soon(holder.mutex("a").lock()).await.unwrap();
+
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let next = connect(&pair.replica.endpoint(), "ttl=60s").await;
+    let _next_guard = soon(next.mutex("a").lock()).await.unwrap();
+
+    assert!(!guard.held().is_held(), "the lock has two holders");
+}
+
+#[tokio::test]
+async fn a_single_key_on_a_replaced_primary_is_lost_before_the_next_grant() {
+    let pair = Pair::start().await;
+    let holder = connect_single_key(&pair.primary.endpoint(), LONG_TIMEOUT).await;
+    let guard = soon(holder.lock("key").ttl(TTL).lock()).await.unwrap();
+
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let next = connect_single_key(&pair.replica.endpoint(), "request_timeout=10m").await;
+    let _next_guard = soon(next.lock("key").lock()).await.unwrap();
+
+    assert!(!guard.held().is_held(), "the lock has two holders");
+}
+
+/// The old primary still answers, so the missing confirmation is the only reason to leave it.
+#[tokio::test]
+async fn an_unconfirmed_renewal_moves_the_holder_to_the_new_primary() {
+    let pair = Pair::start().await;
+    let _spare = replica_of(&pair.replica).await;
+    let resolver = resolving_to([pair.primary.endpoint(), pair.replica.endpoint()]);
+    let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
+    let backend = RedisBackend::new(config).unwrap();
+    let (clock, clock_handle) = Clock::manual();
+    let options = SessionOptions { clock, ..options(RENEWED_TTL) };
+    let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
+
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let first_deadline = deadline_of(&*session);
+    let first_expiry = expiry_at(&pair.replica, &session.id()).await;
+    clock_handle.advance(Duration::from_secs(1));
+    until(async || deadline_of(&*session) > first_deadline).await;
+
+    assert_ne!(expiry_at(&pair.replica, &session.id()).await, first_expiry);
 }
 
 #[tokio::test]
@@ -308,9 +384,7 @@ async fn a_full_server_still_confirms_a_handoff() {
 #[tokio::test]
 async fn a_single_key_lock_is_granted_only_once_replicated() {
     let pair = Pair::start().await;
-    let keys =
-        SingleKeyClient::from_url(format!("redis://{}?{LONG_TIMEOUT}", pair.primary.endpoint())).unwrap();
-    let lock = keys.connect().await.unwrap().lock("key");
+    let lock = connect_single_key(&pair.primary.endpoint(), LONG_TIMEOUT).await.lock("key");
     pair.cut().await;
     let locking = tokio::spawn(async move { lock.lock().await });
     pair.until_blocked().await;
