@@ -8,6 +8,7 @@ use futures::{FutureExt, join};
 use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueStatus, KeyKind, KeyPath, LockBackend, WithdrawOutcome,
 };
+use leasehold_core::register::Updated;
 use leasehold_core::{Coordinator, Error, ErrorKind};
 use leasehold_fixtures::network::Network;
 use leasehold_fixtures::servers::{ZooKeeperCluster, ZooKeeperServer};
@@ -34,6 +35,7 @@ enum Change {
     CountDown,
     Reset,
     CompareNumber,
+    Add,
     Update,
     CompareAndSet,
     CompareAndDelete,
@@ -42,12 +44,13 @@ enum Change {
 }
 
 impl Change {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Lift,
         Self::Set,
         Self::CountDown,
         Self::Reset,
         Self::CompareNumber,
+        Self::Add,
         Self::Update,
         Self::CompareAndSet,
         Self::CompareAndDelete,
@@ -58,6 +61,7 @@ impl Change {
     fn outcome_if_skipped(self) -> Result<(), ErrorKind> {
         match self {
             Self::CompareNumber | Self::CompareAndSet | Self::CompareAndDelete => Err(ErrorKind::Conflict),
+            Self::Add => Err(ErrorKind::InvalidArgument),
             _ => Ok(()),
         }
     }
@@ -70,6 +74,7 @@ impl Change {
             Self::CountDown => coordinator.latch("open", 1).count_down().await.map(drop),
             Self::Reset => coordinator.latch("closed", 1).reset().await.map(drop),
             Self::CompareNumber => coordinator.counter("zero").compare_and_set(1, 2).await,
+            Self::Add => coordinator.counter("full").add(1).await.map(drop),
             Self::Update => coordinator.register("absent").update(|seen| Some(seen?.value)).await.map(drop),
             Self::CompareAndSet => coordinator.register("old").compare_and_set(version, "").await.map(drop),
             Self::CompareAndDelete => coordinator.register("absent").compare_and_delete(version).await,
@@ -83,6 +88,7 @@ impl Change {
 async fn prepare(coordinator: &Coordinator) -> u64 {
     coordinator.barrier("set").set().await.unwrap();
     coordinator.latch("open", 1).count_down().await.unwrap();
+    coordinator.counter("full").add(i64::MAX).await.unwrap();
     coordinator.register("old").write("old").await.unwrap()
 }
 
@@ -93,6 +99,7 @@ async fn invalidate(coordinator: &Coordinator) -> u64 {
     coordinator.latch("open", 1).reset().await.unwrap();
     coordinator.latch("closed", 1).count_down().await.unwrap();
     coordinator.counter("zero").add(1).await.unwrap();
+    coordinator.counter("full").add(-1).await.unwrap();
     coordinator.register("absent").write("new").await.unwrap();
     coordinator.once("due").run(async |_| Ok::<_, Error>(())).await.unwrap().unwrap();
     coordinator.register("old").write("new").await.unwrap()
@@ -119,6 +126,20 @@ async fn no_op_updates_are_confirmed_but_writes_are_not() {
         ErrorKind::Conflict
     );
     assert!(!log.take().contains(&Check));
+}
+
+/// After a stale read, the attempt would fail without having lost a race.
+#[tokio::test]
+async fn an_update_with_a_single_attempt_starts_from_the_current_value() {
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let register = coordinator([log.endpoint.clone()], &namespace()).await.register("r");
+    register.write("old").await.unwrap();
+    log.take();
+
+    let updated = register.update_for(Duration::ZERO, |_| Some("new".into())).await.unwrap();
+
+    assert!(matches!(updated, Updated::Written(_)));
+    assert_eq!(log.take().first(), Some(&Check));
 }
 
 #[tokio::test]
