@@ -4,3 +4,4 @@
 mod etcd;
 mod fixture;
 mod zookeeper;
+mod zookeeper_leader;
