@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use super::checks::{
-    CheckInput, errors, fence, leftovers, linearizability, losses, mutual_exclusion, order, progress,
-    sections, tokens, versions,
+    CheckInput, deadlines, errors, fence, leftovers, linearizability, losses, mutual_exclusion, order,
+    progress, sections, tokens, versions,
 };
 use super::operations::History;
 use super::report::Report;
 use super::violation::{Violation, ViolationKind};
 use super::{event_log, holds};
 
-/// A checker of histories. By default, it checks all the library's promises, allows no delays and
-/// sets no bound on progress.
+/// A checker of histories. By default, it checks all the library's promises except
+/// [safe deadlines](Checker::with_safe_deadlines), allows no delays and sets no bound on progress.
 ///
 /// The cost is O(n log n) for n events, times the number of concurrent contenders or writers.
 ///
@@ -38,6 +38,8 @@ use super::{event_log, holds};
 #[derive(Debug, Clone)]
 pub struct Checker {
     pub(super) mutual_exclusion: bool,
+    safe_deadlines: bool,
+    pub(super) early_expiry_faults: Vec<String>,
     pub(super) order: bool,
     pub(super) try_lock_is_atomic: bool,
     pub(super) grace: u64,
@@ -58,6 +60,8 @@ impl Checker {
     pub fn new() -> Self {
         Self {
             mutual_exclusion: true,
+            safe_deadlines: false,
+            early_expiry_faults: Vec::new(),
             order: true,
             try_lock_is_atomic: true,
             grace: 0,
@@ -72,6 +76,28 @@ impl Checker {
     #[must_use]
     pub fn without_mutual_exclusion(mut self) -> Self {
         self.mutual_exclusion = false;
+        self
+    }
+
+    /// Requires each holder's deadline to precede the next grant, even if the holder is paused or
+    /// learns of its loss in time. Use this for backends that declare
+    /// [`safe_deadline`](leasehold_core::backend::Capabilities::safe_deadline).
+    ///
+    /// The check needs the event log, which shows whose entries expired.
+    #[must_use]
+    pub fn with_safe_deadlines(mut self) -> Self {
+        self.safe_deadlines = true;
+        self
+    }
+
+    /// Declares that faults of this kind trigger a known server bug that expires live sessions.
+    ///
+    /// An expiry is exempt from [safe deadlines](Self::with_safe_deadlines) if it is logged during
+    /// such a fault or within the [event log's delay](Self::event_log_lag) afterwards. All other
+    /// checks still apply.
+    #[must_use]
+    pub fn allow_early_expiry_during(mut self, fault: &str) -> Self {
+        self.early_expiry_faults.push(fault.into());
         self
     }
 
@@ -155,6 +181,9 @@ impl Checker {
         }
         if self.mutual_exclusion {
             report.violations.extend(mutual_exclusion::check(&case));
+        }
+        if self.safe_deadlines {
+            report.violations.extend(deadlines::check(&case));
         }
 
         if report.stale_rejections < self.expected_rejections {

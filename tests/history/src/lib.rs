@@ -16,7 +16,8 @@
 //! - [S3](Invariant::S3) (`acquire`, event log): tokens strictly increase over the grants of a
 //!   name.
 //! - [S4](Invariant::S4) (`session_live`, `session_lost`, `lost`, event log): a loss is signalled
-//!   by the deadline and is final. No lock is granted to an expired or closed session.
+//!   by the deadline and is final. No lock is granted to an expired or closed session. With
+//!   [safe deadlines](Checker::with_safe_deadlines), a holder's deadline precedes the next grant.
 //! - [L1](Invariant::L1) (`quiescent`, event log): nothing remains at the end.
 //! - [L2](Invariant::L2) (faults, pauses, kills): waits are bounded while no fault is active.
 //! - [L3](Invariant::L3) (event log): grants, including tries, follow the service's FIFO order.

@@ -64,6 +64,8 @@ pub enum ViolationKind {
     TokenNotRising,
     /// The holder was not notified of a loss in time.
     LossNotSignalled,
+    /// The service expired a holder's session and reassigned the lock before the holder's deadline.
+    GrantedBeforeDeadline,
     /// An expired or closed session was considered live again.
     Revived,
     /// A lock was granted after its session ended.
@@ -104,9 +106,10 @@ impl ViolationKind {
             | ViolationKind::SectionsOverlap => Invariant::S1,
             ViolationKind::TwoHolders | ViolationKind::GrantedWithoutEntry => Invariant::S2,
             ViolationKind::TokenReused | ViolationKind::TokenNotRising => Invariant::S3,
-            ViolationKind::LossNotSignalled | ViolationKind::Revived | ViolationKind::BornStale => {
-                Invariant::S4
-            }
+            ViolationKind::LossNotSignalled
+            | ViolationKind::GrantedBeforeDeadline
+            | ViolationKind::Revived
+            | ViolationKind::BornStale => Invariant::S4,
             ViolationKind::LeftBehind => Invariant::L1,
             ViolationKind::Stuck => Invariant::L2,
             ViolationKind::Overtaken | ViolationKind::TryOvertook => Invariant::L3,

@@ -29,6 +29,9 @@ struct Arguments {
     /// The service does not promise mutual exclusion
     #[arg(long)]
     without_exclusive_belief: bool,
+    /// The service promises that a holder's deadline precedes the next grant
+    #[arg(long)]
+    safe_deadlines: bool,
     /// The service does not promise grants in FIFO order
     #[arg(long)]
     without_order: bool,
@@ -61,6 +64,9 @@ fn run(arguments: Arguments) -> Result<bool, String> {
     }
     if arguments.without_exclusive_belief {
         checker = checker.without_mutual_exclusion();
+    }
+    if arguments.safe_deadlines {
+        checker = checker.with_safe_deadlines();
     }
     if arguments.without_order {
         checker = checker.without_order();

@@ -1,6 +1,7 @@
 //! The checks, one per file.
 
 pub(super) mod accesses;
+pub(super) mod deadlines;
 pub(super) mod errors;
 pub(super) mod fence;
 pub(super) mod highest_tokens;

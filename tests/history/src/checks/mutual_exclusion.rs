@@ -22,49 +22,54 @@ use crate::holds::Hold;
 use crate::operations::{Moment, Span};
 use crate::violation::{Violation, ViolationKind};
 
+/// Holds that exclude each other, but whose spans all contain `moment`.
+pub(super) struct Conflict<'a> {
+    pub(super) lock: &'a str,
+    pub(super) moment: Moment,
+    pub(super) holds: Vec<&'a Hold>,
+}
+
 pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
+    let conflicts = conflicts(input.holds, |hold| held_spans(input, hold));
+    conflicts.iter().map(|conflict| two_holders(input, conflict)).collect()
+}
+
+/// Returns a conflict for each span that starts while the lock is not available to its hold.
+pub(super) fn conflicts(holds: &[Hold], spans_of: impl Fn(&Hold) -> Vec<Span>) -> Vec<Conflict<'_>> {
     let mut locks: BTreeMap<&str, Vec<(Span, &Hold)>> = BTreeMap::new();
-    for hold in input.holds {
-        locks
-            .entry(&hold.lock)
-            .or_default()
-            .extend(held_spans(input, hold).into_iter().map(|span| (span, hold)));
+    for hold in holds {
+        locks.entry(&hold.lock).or_default().extend(spans_of(hold).into_iter().map(|span| (span, hold)));
     }
 
-    let mut violations = Vec::new();
-    for (name, mut spans) in locks {
+    let mut conflicts = Vec::new();
+    for (lock, mut spans) in locks {
         spans.sort_unstable_by_key(|(span, _)| span.from);
         let mut holders: Vec<(Span, &Hold)> = Vec::new();
         for (span, hold) in spans {
             holders.retain(|(earlier, _)| earlier.to > span.from);
             holders.push((span, hold));
-            violations.extend(conflict(input, name, span.from, &holders));
+
+            let modes: Vec<Mode> = holders.iter().map(|(_, hold)| hold.mode_at(span.from)).collect();
+            if exclude_each_other(&modes) {
+                let holds = holders.iter().map(|(_, hold)| *hold).collect();
+                conflicts.push(Conflict { lock, moment: span.from, holds });
+            }
         }
     }
 
-    violations
+    conflicts
 }
 
-/// Returns a violation if the holders conflict at `moment`.
-fn conflict(
-    input: &CheckInput<'_>,
-    name: &str,
-    moment: Moment,
-    holders: &[(Span, &Hold)],
-) -> Option<Violation> {
-    let modes: Vec<Mode> = holders.iter().map(|(_, hold)| hold.mode_at(moment)).collect();
-    if !exclude_each_other(&modes) {
-        return None;
-    }
+fn two_holders(input: &CheckInput<'_>, conflict: &Conflict<'_>) -> Violation {
     let names: Vec<_> =
-        holders.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
-    let why = format!("{} consider {name:?} held at the same time", names.join(" and "));
-    let events = holders.iter().flat_map(|(_, hold)| [Some(hold.granted), hold.ended]).flatten();
-    Some(input.violation(ViolationKind::TwoHolders, why, events))
+        conflict.holds.iter().map(|hold| format!("{} ({})", hold.process, hold.token)).collect();
+    let why = format!("{} consider {:?} held at the same time", names.join(" and "), conflict.lock);
+    let events = conflict.holds.iter().flat_map(|hold| [Some(hold.granted), hold.ended]).flatten();
+    input.violation(ViolationKind::TwoHolders, why, events)
 }
 
 /// Returns the spans in which the hold must have no conflict.
-fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
+pub(super) fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     let history = input.history;
     let never = Moment { at: u64::MAX, index: usize::MAX };
     let end = hold.end(history).unwrap_or(never);

@@ -1,6 +1,7 @@
 //! Tests that the checker accepts valid histories and rejects invalid histories for the right
 //! reason.
 
+mod deadlines;
 mod fences;
 mod generator;
 mod invalid;

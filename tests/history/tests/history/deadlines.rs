@@ -1,0 +1,168 @@
+//! Histories in which a lock is reassigned before or after its holder's deadline.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_core::backend::Mode;
+use leasehold_history::RemovalCause::{Expired, Forced, Withdrawn};
+use leasehold_history::ViolationKind::{GrantedBeforeDeadline, TwoHolders};
+use leasehold_history::{Call, Checker, History, ViolationKind};
+
+use crate::script::{Hold, P, S, Script, X, checker, kinds};
+
+type Case = (&'static str, &'static [ViolationKind], fn(&mut Script));
+
+/// Grants a new entry to a process whose deadline is a second away.
+fn hold(script: &mut Script, process: &'static str, mode: Mode, order: u64) -> Hold {
+    let asked = script.live(process, 1_000).invoke_acquire(process, mode);
+    script.entry(order, mode).grant_in(asked, order, Some("s"))
+}
+
+fn assert_verdicts(checker: &Checker, cases: &[Case]) {
+    for (name, expected, write) in cases {
+        let mut script = Script::default();
+        write(&mut script);
+        let report = checker.check(&History::new(script.events.clone()));
+        assert_eq!(
+            kinds(checker, script.events),
+            BTreeSet::from_iter(expected.iter().copied()),
+            "{name}\n{report}"
+        );
+    }
+}
+
+#[test]
+fn grant_before_the_deadline_is_detected() {
+    assert_verdicts(
+        &checker().with_safe_deadlines(),
+        &[
+            ("the holder is running", &[GrantedBeforeDeadline, TwoHolders], |s| {
+                let a = hold(s, "a", X, 1);
+                s.entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+                s.lost(a);
+            }),
+            ("the holder is paused", &[GrantedBeforeDeadline], |s| {
+                let a = hold(s, "a", X, 1);
+                s.pause("a").wait(900).entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+                s.wait(200).resume("a").lost(a);
+            }),
+            ("the holder learns of the expiry first", &[GrantedBeforeDeadline], |s| {
+                let a = hold(s, "a", X, 1);
+                s.entry_removed(1, Expired).session_lost("a").lost(a).release(a);
+                hold(s, "b", X, 2);
+            }),
+            ("a replaced leader extended the deadline", &[GrantedBeforeDeadline], |s| {
+                hold(s, "a", X, 1);
+                s.wait(800).live("a", 1_000).pause("a").wait(400).entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("a writer follows a reader", &[GrantedBeforeDeadline], |s| {
+                hold(s, "a", S, 1);
+                s.pause("a").entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("the last permit is granted again", &[GrantedBeforeDeadline], |s| {
+                hold(s, "a", P, 1);
+                hold(s, "b", P, 2);
+                hold(s, "c", P, 3);
+                s.pause("a").entry_removed(1, Expired);
+                hold(s, "d", P, 4);
+            }),
+        ],
+    );
+}
+
+#[test]
+fn legitimate_grants_are_accepted() {
+    assert_verdicts(
+        &checker().with_safe_deadlines(),
+        &[
+            ("the deadline has passed, but the holder learns of it much later", &[], |s| {
+                let a = hold(s, "a", X, 1);
+                s.pause("a").wait(1_000).entry_removed(1, Expired);
+                let b = hold(s, "b", X, 2);
+                s.release(b).wait(9_000).resume("a").lost(a);
+            }),
+            ("the deadline was moved earlier", &[], |s| {
+                hold(s, "a", X, 1);
+                s.live("a", 100).pause("a").wait(100).entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("the holder had begun to release", &[], |s| {
+                let a = hold(s, "a", X, 1);
+                s.invoke("a", Call::Release { hold: a.op });
+                s.entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("the holder was killed", &[], |s| {
+                hold(s, "a", X, 1);
+                s.kill("a").entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("the holder gave up, and its session was renewed afterwards", &[], |s| {
+                let a = hold(s, "a", X, 1);
+                s.wait(900).lost(a).live("a", 1_000).wait(200).entry_removed(1, Expired);
+                hold(s, "b", X, 2);
+            }),
+            ("the holder's process withdrew the entry", &[], |s| {
+                let a = hold(s, "a", X, 1);
+                s.lost(a).entry_removed(1, Withdrawn);
+                hold(s, "b", X, 2);
+            }),
+            ("an administrator removed the entry", &[], |s| {
+                hold(s, "a", X, 1);
+                s.pause("a").entry_removed(1, Forced);
+                hold(s, "b", X, 2);
+            }),
+            ("a reader follows a reader", &[], |s| {
+                hold(s, "a", S, 1);
+                s.pause("a").entry_removed(1, Expired);
+                hold(s, "b", S, 2);
+            }),
+            ("another permit was free", &[], |s| {
+                hold(s, "a", P, 1);
+                hold(s, "b", P, 2);
+                s.pause("a").entry_removed(1, Expired);
+                hold(s, "c", P, 3);
+            }),
+        ],
+    );
+}
+
+/// Expires a paused holder's entry and reassigns the lock at once.
+fn expire_early(script: &mut Script) {
+    hold(script, "a", X, 1);
+    script.pause("a").entry_removed(1, Expired);
+    hold(script, "b", X, 2);
+}
+
+#[test]
+fn services_without_safe_deadlines_may_expire_sessions_early() {
+    assert_verdicts(&checker(), &[("the holder is paused", &[], expire_early)]);
+}
+
+#[test]
+fn early_expiry_is_only_allowed_around_the_declared_faults() {
+    let checker = checker().with_safe_deadlines().event_log_lag(Duration::from_millis(100));
+
+    assert_verdicts(
+        &checker.clone().allow_early_expiry_during("partition"),
+        &[
+            ("during the fault", &[], |s| expire_early(s.fault(1).wait(500))),
+            ("logged just after the fault", &[], |s| expire_early(s.fault(1).heal(1).wait(50))),
+            ("long after the fault", &[GrantedBeforeDeadline], |s| {
+                expire_early(s.fault(1).heal(1).wait(200))
+            }),
+            ("before the fault", &[GrantedBeforeDeadline], |s| {
+                expire_early(s);
+                s.fault(1);
+            }),
+        ],
+    );
+    assert_verdicts(
+        &checker.allow_early_expiry_during("freeze"),
+        &[("during another fault", &[GrantedBeforeDeadline], |s| expire_early(s.fault(1)))],
+    );
+}
