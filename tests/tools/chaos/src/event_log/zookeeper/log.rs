@@ -255,6 +255,27 @@ mod tests {
         assert_eq!(created, [Change::Created { path: "/applied".into(), ephemeral: true }]);
     }
 
+    /// The library sends such transactions to prove that its server is in contact with a quorum.
+    #[tokio::test]
+    async fn check_only_multi_is_read_and_changes_nothing() {
+        let server = ZooKeeperServer::start(ServerOptions::default()).await;
+        let client = Client::connect(&server.endpoint()).await.unwrap();
+        let mut reader = LogReader::new(server.dir().join("data/version-2"));
+        reader.read_new();
+
+        for (path, version, succeeds) in [("/", -1, true), ("/", 7, false), ("/absent", -1, false)] {
+            let mut multi = client.new_multi_writer();
+            multi.add_check_version(path, version).unwrap();
+            assert_eq!(multi.commit().await.is_ok(), succeeds);
+        }
+        client.create("/next", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await.unwrap();
+
+        let transactions = reader.read_new().transactions;
+        let changes: Vec<_> = transactions.into_iter().map(|transaction| transaction.changes).collect();
+        let created = Change::Created { path: "/next".into(), ephemeral: true };
+        assert_eq!(changes, [vec![], vec![], vec![], vec![created]]);
+    }
+
     fn record(zxid: i64) -> Vec<u8> {
         let fields = [7_i64.to_be_bytes().to_vec(), vec![0; 4], zxid.to_be_bytes().to_vec(), vec![0; 8]];
         let bytes = [fields.concat(), CLOSE_SESSION.to_be_bytes().to_vec()].concat();
