@@ -278,7 +278,7 @@ async fn start_workers(
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
-/// Runs the fault phase. Under faults, the service might not expire any session in a short phase.
+/// Runs the fault phase. Under faults, the service might expire too few sessions in a short phase.
 /// The phase is then repeated within [`REPEAT_WITHIN`], with the same faults spaced further apart.
 async fn inject_faults(
     context: &FaultContext,
@@ -299,19 +299,19 @@ async fn inject_faults(
     let slow_pace = FaultInterval { min_ms: usual_pace.min_ms + ttl_ms, max_ms: usual_pace.max_ms + ttl_ms };
 
     let start = Instant::now();
-    let needs_expiry = (options.min_expiries)(phase) > 0;
+    let min_expiries = (options.min_expiries)(phase);
     loop {
         let until = Instant::now() + phase;
         let running =
             loops.iter_mut().map(|(faults, rng, pace)| run_fault_loop(context, faults, rng, *pace, until));
         futures_util::future::join_all(running).await;
 
-        let is_enough = !needs_expiry || !context.event_log.expired().is_empty();
-        if is_enough || start.elapsed() + phase > REPEAT_WITHIN {
+        let expiries = context.event_log.expired().len();
+        if expiries >= min_expiries || start.elapsed() + phase > REPEAT_WITHIN {
             return;
         }
 
-        eprintln!("no session has expired, so the fault phase is repeated");
+        eprintln!("{expiries} of {min_expiries} sessions have expired, so the fault phase is repeated");
         // The first loop pauses the workers, and keeps its pace.
         for (_, _, pace) in &mut loops[1..] {
             *pace = slow_pace;
