@@ -31,6 +31,10 @@ const ETCD_MAX_GRANT_DELAY: Duration = Duration::from_secs(2);
 /// half of all pauses do so.
 const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
 
+/// The faults that can hold up an etcd leader and then let it continue. It may then revoke leases
+/// that its successor has renewed, as described under "Versions" on the guide's etcd page.
+const ETCD_EARLY_EXPIRY_FAULTS: [&str; 3] = ["pause-leader", "pause-server", "slow-fsync"];
+
 /// Returns the required number of faults: one per 15 seconds of the fault phase, up to five.
 fn min_faults(fault_duration: Duration) -> usize {
     usize::try_from(fault_duration.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
@@ -185,6 +189,12 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     // no replicas and never evicts keys.
     if options.service == ServiceKind::Redis && evidence.exemptions.clock_jumps {
         checker = checker.without_mutual_exclusion();
+    }
+    if options.service.has_safe_deadline() {
+        checker = checker.with_safe_deadlines();
+    }
+    if options.service == ServiceKind::Etcd {
+        checker = ETCD_EARLY_EXPIRY_FAULTS.into_iter().fold(checker, Checker::allow_early_expiry_during);
     }
     if matches!(options.service, ServiceKind::ZooKeeper | ServiceKind::Kubernetes) {
         checker = checker.without_atomic_try_lock();

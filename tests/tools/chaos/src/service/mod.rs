@@ -87,6 +87,16 @@ impl ServiceKind {
         }
     }
 
+    /// Returns `true` if the service's backend declares `safe_deadline`.
+    pub fn has_safe_deadline(self) -> bool {
+        match self {
+            ServiceKind::Etcd | ServiceKind::ZooKeeper | ServiceKind::Sqlite | ServiceKind::Kubernetes => {
+                true
+            }
+            ServiceKind::Redis | ServiceKind::Postgres => false,
+        }
+    }
+
     /// Returns the session TTL for a run.
     pub fn ttl(self) -> Duration {
         match self {
