@@ -78,6 +78,9 @@ pub struct Workload {
     pub longest_rest: Duration,
     /// The longest time between two rounds of a task.
     pub longest_pause: Duration,
+    /// `true` if each process has an extra session per server, which only uses that server and
+    /// keeps a permit for as long as it can.
+    pub long_holds: bool,
     /// `true` if processes are paused repeatedly.
     pub pauses: bool,
     /// `true` if memory, keys and watches are measured. No process is then killed, because a
@@ -96,6 +99,7 @@ impl Default for Workload {
             names: 1,
             longest_rest: Duration::from_millis(200),
             longest_pause: Duration::from_millis(250),
+            long_holds: false,
             pauses: true,
             monitor_leaks: false,
             steady: false,
@@ -267,6 +271,7 @@ async fn start_workers(
         tasks: workload.tasks,
         longest_rest_ms: millis(workload.longest_rest),
         longest_pause_ms: millis(workload.longest_pause),
+        long_hold_permits: long_hold_permits(options, service),
         leaks: options.leaks,
         resource: resource.socket.clone(),
         history: options.dir.join(format!("w{number}.jsonl")),
@@ -276,6 +281,15 @@ async fn start_workers(
     let mut programs = vec![options.programs.join("leasehold-chaos-worker")];
     programs.extend(options.previous.clone());
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
+}
+
+/// Returns enough permits for half of the long holders, so that the rest are waiting to take over.
+fn long_hold_permits(options: &Options, service: &dyn Service) -> Option<u32> {
+    let workload = &options.workload;
+    // The previous build may not have long holders.
+    let processes = if options.previous.is_some() { workload.processes / 2 } else { workload.processes };
+    let holders = processes * service.servers().endpoints().len();
+    workload.long_holds.then(|| u32::try_from(holders / 2).expect("a run has a few processes"))
 }
 
 /// Runs the fault phase. Under faults, the service might expire too few sessions in a short phase.

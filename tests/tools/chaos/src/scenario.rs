@@ -72,7 +72,7 @@ impl CommonOptions {
         let is_single_server = !matches!(service, ServiceKind::Etcd | ServiceKind::ZooKeeper);
         let restart = if is_single_server { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
-        let (name, mut strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
+        let (name, mut strands, mut workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
             match scenario {
                 Scenario::Faults => (
                     fault.to_owned(),
@@ -110,6 +110,9 @@ impl CommonOptions {
             // Without clock jumps, the verdict can require mutual exclusion on Redis too.
             strands.iter_mut().for_each(|faults| faults.retain(|make| make().name() != "clock-jump"));
         }
+
+        workload.long_holds =
+            scenario == Scenario::Faults && strands.iter().flatten().any(|make| make().needs_long_holds());
 
         Ok(Options {
             service,
@@ -156,6 +159,7 @@ fn load() -> Workload {
         names: 200,
         longest_rest: Duration::from_millis(100),
         longest_pause: Duration::from_millis(1500),
+        long_holds: false,
         pauses: false,
         monitor_leaks: false,
         steady: true,

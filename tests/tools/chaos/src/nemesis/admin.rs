@@ -8,6 +8,7 @@ use leasehold_testkit::SeededRng;
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::event_log::ObservedEntry;
 use crate::service::ServiceKind;
+use crate::worker::LONG_HOLDS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AdminAction {
@@ -55,7 +56,9 @@ impl Fault for AdminFault {
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let mut choose_entry = || {
-            let entries = context.event_log.entries();
+            // A long holder whose only server is down can't detect a removal before its deadline.
+            let mut entries = context.event_log.entries();
+            entries.retain(|entry| !entry.lock.ends_with(LONG_HOLDS));
             self.entry = (!entries.is_empty()).then(|| rng.pick(&entries));
             self.entry.clone()
         };

@@ -1,4 +1,4 @@
-//! Slow, failing and full server disks.
+//! Slow, stalled, failing and full server disks.
 //!
 //! A server that cannot write exits. After the fault, the server restarts with its existing data.
 //! The exception is ZooKeeper, whose servers are replaced after a failed write.
@@ -19,12 +19,19 @@ const RECOVERY: Duration = Duration::from_secs(10);
 /// Large enough for every service to start: etcd preallocates two segments of 64 MB.
 const SMALL_DISK_SIZE: Storage = Storage::Small(200);
 
+/// A sync delay that outlasts any fault. The sync continues as soon as the fault is healed.
+const STALL: Duration = Duration::from_secs(60);
+
 /// Reserves the servers and picks a target, usually the leader.
-async fn target(context: &FaultContext, rng: &SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
+async fn target(
+    context: &FaultContext,
+    state: DiskState,
+    rng: &SeededRng,
+) -> Option<(usize, OwnedMutexGuard<()>)> {
     let reserved = context.reserve_servers()?;
     let servers = context.service.servers().endpoints().len();
     let leader = context.service.servers().leader().await?;
-    let step = if rng.chance(700) { 0 } else { rng.index(servers) };
+    let step = if state == DiskState::StalledOnLeader || rng.chance(700) { 0 } else { rng.index(servers) };
     Some(((leader + step) % servers, reserved))
 }
 
@@ -71,6 +78,8 @@ pub(super) enum DiskState {
     Slow,
     /// Each sync has this delay, for longer than any TTL.
     SlowBy(Duration),
+    /// No sync on the leader completes, for some seconds.
+    StalledOnLeader,
     /// Each sync fails until the server exits.
     Failing,
     /// The disk is full for some seconds. The server may exit.
@@ -97,6 +106,7 @@ impl Fault for DiskFault {
     fn name(&self) -> &'static str {
         match self.state {
             DiskState::Slow | DiskState::SlowBy(_) => "slow-fsync",
+            DiskState::StalledOnLeader => "stall-leader",
             DiskState::Failing => "eio",
             DiskState::Full => "disk-full",
         }
@@ -107,7 +117,10 @@ impl Fault for DiskFault {
     }
 
     fn services(&self) -> &'static [ServiceKind] {
-        &ServiceKind::SINGLE_PROCESS
+        match self.state {
+            DiskState::StalledOnLeader => &[ServiceKind::Etcd, ServiceKind::ZooKeeper],
+            _ => &ServiceKind::SINGLE_PROCESS,
+        }
     }
 
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
@@ -122,13 +135,19 @@ impl Fault for DiskFault {
         Exemptions { recovery: RECOVERY, event_log_lag: RECOVERY, ..Exemptions::default() }
     }
 
+    fn needs_long_holds(&self) -> bool {
+        self.state == DiskState::StalledOnLeader
+    }
+
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
-        let (server, reserved) = target(context, rng).await?;
+        let (server, reserved) = target(context, self.state, rng).await?;
         self.target = Some((server, reserved));
         let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
         let (delay, lasts) = match self.state {
             DiskState::Slow => (Some(rng.millis_in(20..=ttl)), 1_000..=8_000),
             DiskState::SlowBy(delay) => (Some(delay), LONGER_THAN_A_TTL),
+            // From an election timeout to longer than an election and a TTL together.
+            DiskState::StalledOnLeader => (Some(STALL), 2_000..=9_000),
             DiskState::Failing => (None, 500..=4_000),
             DiskState::Full => (None, 1_000..=6_000),
         };
@@ -150,8 +169,17 @@ impl Fault for DiskFault {
     }
 
     async fn heal(&mut self, context: &FaultContext) {
-        self.sync_fault = None;
         let Some((server, _reserved)) = self.target.take() else { return };
+        // An etcd leader that recovers from a stall revokes leases that its successor has renewed,
+        // so it must not get that far.
+        if self.state == DiskState::StalledOnLeader && context.service.kind() == ServiceKind::Etcd {
+            if let Some(stall) = self.sync_fault.take() {
+                stall.kill_process();
+            }
+            context.service.servers().kill(server).await;
+        }
+
+        self.sync_fault = None;
         if self.state == DiskState::Full {
             free_disk(&context.service.servers().dir(server));
         }

@@ -116,6 +116,12 @@ pub trait Fault: Send {
         Exemptions::default()
     }
 
+    /// Returns `true` if the fault is aimed at holders that stay with one server for longer than a
+    /// TTL. Runs with such a fault add [long holds](crate::run::Workload::long_holds).
+    fn needs_long_holds(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the fault records its own events instead of a `Fault` event.
     fn records_own_events(&self) -> bool {
         false

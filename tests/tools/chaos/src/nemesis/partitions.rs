@@ -18,31 +18,40 @@ use crate::service::ServiceKind;
 const RECOVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MemberRole {
+pub(super) enum PartitionKind {
+    /// All packets between the leader and its peers are lost.
     Leader,
+    /// All packets between a follower and its peers are lost.
     Follower,
+    /// Either the packets to the leader or those from it are lost.
+    LeaderOneWay,
+    /// The leader's peers see their connections reset, so they can elect a new leader at once. The
+    /// old one hears nothing, and keeps serving its clients.
+    LeaderReset,
 }
 
-/// A loss of all packets between a member and its peers, in both directions.
+/// A partition between a member and its peers.
 #[derive(Debug)]
 pub(super) struct Partition {
-    role: MemberRole,
+    kind: PartitionKind,
     network: OnceLock<Network>,
     target: Option<(usize, OwnedMutexGuard<()>)>,
 }
 
 impl Partition {
-    pub(super) fn of(role: MemberRole) -> Self {
-        Self { role, network: OnceLock::new(), target: None }
+    pub(super) fn new(kind: PartitionKind) -> Self {
+        Self { kind, network: OnceLock::new(), target: None }
     }
 }
 
 #[async_trait]
 impl Fault for Partition {
     fn name(&self) -> &'static str {
-        match self.role {
-            MemberRole::Leader => "partition-leader",
-            MemberRole::Follower => "partition-follower",
+        match self.kind {
+            PartitionKind::Leader => "partition-leader",
+            PartitionKind::Follower => "partition-follower",
+            PartitionKind::LeaderOneWay => "one-way-leader",
+            PartitionKind::LeaderReset => "reset-leader",
         }
     }
 
@@ -70,21 +79,41 @@ impl Fault for Partition {
         Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
     }
 
+    fn needs_long_holds(&self) -> bool {
+        matches!(self.kind, PartitionKind::LeaderOneWay | PartitionKind::LeaderReset)
+    }
+
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let reserved = context.reserve_servers()?;
         let leader = context.service.servers().leader().await?;
-        let target = match self.role {
-            MemberRole::Leader => leader,
-            MemberRole::Follower => (leader + 1 + rng.index(2)) % 3,
+        let target = match self.kind {
+            PartitionKind::Leader | PartitionKind::LeaderOneWay | PartitionKind::LeaderReset => leader,
+            PartitionKind::Follower => (leader + 1 + rng.index(2)) % 3,
         };
         self.target = Some((target, reserved));
-        // From less than a TTL to longer than any server keeps serving without a quorum.
-        Some(Injection { target: format!("server {target}"), duration: rng.millis_in(500..=8_000) })
+
+        let lasts = match self.kind {
+            // From less than a TTL to longer than any server keeps serving without a quorum.
+            PartitionKind::Leader | PartitionKind::Follower | PartitionKind::LeaderOneWay => 500..=8_000,
+            // Long enough for a new leader to expire the sessions that stayed with the old one.
+            PartitionKind::LeaderReset => 6_000..=9_000,
+        };
+        Some(Injection { target: format!("server {target}"), duration: rng.millis_in(lasts) })
     }
 
-    async fn inject(&mut self, _context: &FaultContext, _rng: &SeededRng) {
-        if let (Some(network), Some((target, _))) = (self.network.get(), &self.target) {
-            network.isolate(*target);
+    async fn inject(&mut self, _context: &FaultContext, rng: &SeededRng) {
+        let (Some(network), &Some((target, _))) = (self.network.get(), &self.target) else { return };
+        let peers = network.peers(target);
+        match self.kind {
+            PartitionKind::Leader | PartitionKind::Follower => network.isolate(target),
+            PartitionKind::LeaderOneWay => {
+                let is_inbound = rng.chance(500);
+                for peer in peers {
+                    let (from, to) = if is_inbound { (peer, target) } else { (target, peer) };
+                    network.cut_one_way(from, to);
+                }
+            }
+            PartitionKind::LeaderReset => peers.for_each(|peer| network.reset_one_way(peer, target)),
         }
     }
 

@@ -8,7 +8,7 @@ use super::clock_jumps::ClockJump;
 use super::connections::{ConnectionFault, ConnectionFaultKind};
 use super::disks::{DiskFault, DiskState};
 use super::fault::{Fault, FaultClass};
-use super::partitions::{MemberRole, Partition};
+use super::partitions::{Partition, PartitionKind};
 use super::pauses::{Kill, Pause};
 use super::servers::{ServerAction, ServerFault, ServerSelection};
 use crate::service::ServiceKind;
@@ -34,9 +34,12 @@ const FAULTS: &[FaultFactory] = &[
     || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::All)),
     || Box::new(ServerFault::new(ServerAction::Stopped, ServerSelection::Any)),
     || Box::new(ServerFault::new(ServerAction::Stopped, ServerSelection::Leader)),
-    || Box::new(Partition::of(MemberRole::Leader)),
-    || Box::new(Partition::of(MemberRole::Follower)),
+    || Box::new(Partition::new(PartitionKind::Leader)),
+    || Box::new(Partition::new(PartitionKind::Follower)),
+    || Box::new(Partition::new(PartitionKind::LeaderOneWay)),
+    || Box::new(Partition::new(PartitionKind::LeaderReset)),
     || Box::new(DiskFault::new(DiskState::Slow)),
+    || Box::new(DiskFault::new(DiskState::StalledOnLeader)),
     || Box::new(DiskFault::new(DiskState::Failing)),
     || Box::new(DiskFault::new(DiskState::Full)),
     || Box::<ClockJump>::default(),
@@ -56,8 +59,8 @@ const MEMBER_FAULTS: &[FaultFactory] = &[
     || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Rolling)),
     || Box::new(ServerFault::new(ServerAction::Replaced, ServerSelection::Any)),
     || Box::new(DiskFault::new(DiskState::SlowBy(Duration::from_secs(1)))),
-    || Box::new(Partition::of(MemberRole::Leader)),
-    || Box::new(Partition::of(MemberRole::Follower)),
+    || Box::new(Partition::new(PartitionKind::Leader)),
+    || Box::new(Partition::new(PartitionKind::Follower)),
 ];
 
 /// Returns the faults of a single member.

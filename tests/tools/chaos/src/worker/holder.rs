@@ -118,6 +118,12 @@ impl Actor {
     {
         let held = Held::clone(&guard);
         self.work(&held, target).await?;
+        self.release(op, guard).await;
+        Ok(())
+    }
+
+    /// Releases the lock, sometimes by dropping the guard.
+    pub(super) async fn release(&mut self, op: OpId, guard: impl Guard<Target = Held>) {
         let release = self.recorder.invoke(Call::Release { hold: op });
         if self.rng.chance(200) {
             drop(guard);
@@ -125,6 +131,5 @@ impl Actor {
         } else {
             self.recorder.released(release, &guard.release().await);
         }
-        Ok(())
     }
 }

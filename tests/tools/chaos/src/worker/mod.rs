@@ -19,6 +19,7 @@
 
 mod access;
 mod holder;
+mod long_holds;
 mod plan;
 mod probe;
 mod recording;
@@ -45,6 +46,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+pub(crate) use long_holds::LONG_HOLDS;
 pub use plan::{Recipe, WorkerPlan};
 pub(crate) use recording::CLOSED;
 
@@ -66,23 +68,37 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
 
     let plan = Arc::new(plan);
     let (stop, stopping) = watch::channel(false);
+    let new_actor = async |name: String, coordinator: &Coordinator, sessions: &Arc<Sessions>| {
+        Io::Ok(Actor {
+            rng: SeededRng::for_actor(plan.seed, &format!("{} {name}", plan.process)),
+            plan: Arc::clone(&plan),
+            recorder: recorder.clone(),
+            coordinator: coordinator.clone(),
+            sessions: Arc::clone(sessions),
+            resource: ResourceClient::connect(&plan.resource).await?,
+            stopping: stopping.clone(),
+        })
+    };
+
     let mut coordinators = Vec::new();
     let mut tasks = JoinSet::new();
     for session in 0..plan.sessions {
         let (coordinator, watched) = connect(&plan, session, &recorder)?;
         for task in 0..plan.tasks {
-            let actor = Actor {
-                rng: SeededRng::for_actor(plan.seed, &format!("{} {session} {task}", plan.process)),
-                plan: Arc::clone(&plan),
-                recorder: recorder.clone(),
-                coordinator: coordinator.clone(),
-                sessions: Arc::clone(&watched),
-                resource: ResourceClient::connect(&plan.resource).await?,
-                stopping: stopping.clone(),
-            };
+            let actor = new_actor(format!("{session} {task}"), &coordinator, &watched).await?;
             tasks.spawn(actor.run());
         }
         coordinators.push(coordinator);
+    }
+
+    if let Some(permits) = plan.long_hold_permits {
+        for (server, endpoint) in plan.endpoints.iter().enumerate() {
+            let pinned = WorkerPlan { endpoints: vec![endpoint.clone()], ..WorkerPlan::clone(&plan) };
+            let (coordinator, watched) = connect(&pinned, plan.sessions + server, &recorder)?;
+            let actor = new_actor(format!("long holder {server}"), &coordinator, &watched).await?;
+            tasks.spawn(actor.run_long_holds(permits));
+            coordinators.push(coordinator);
+        }
     }
 
     tokio::spawn(print_heartbeats());

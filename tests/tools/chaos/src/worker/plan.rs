@@ -31,6 +31,8 @@ pub struct WorkerPlan {
     pub longest_rest_ms: u64,
     /// The longest time between two rounds of a task.
     pub longest_pause_ms: u64,
+    /// The number of permits that the long holders compete for, if the run has any.
+    pub long_hold_permits: Option<u32>,
     /// `true` if every round leaks on purpose, and the process keeps a lock after its rounds.
     pub leaks: bool,
     /// The socket of the resource.

@@ -104,7 +104,7 @@ impl Actor {
         }
     }
 
-    fn lock_target(&self, kind: KeyKind, name: &str, mode: Mode) -> LockTarget {
+    pub(super) fn lock_target(&self, kind: KeyKind, name: &str, mode: Mode) -> LockTarget {
         let namespace = Namespace::parse(&self.plan.namespace).expect("the namespace of a plan can be used");
         let path = KeyPath::new(&namespace, kind, name).expect("the names of the rounds can be used");
         LockTarget { path: path.to_string(), mode }
