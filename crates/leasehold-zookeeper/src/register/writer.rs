@@ -22,9 +22,9 @@ use zookeeper_client::{Acls, CreateMode, Error, MultiWriteError, MultiWriteResul
 use super::Registers;
 use super::layout::RegisterNode;
 use super::stamp::Stamp;
-use crate::connection::{ANY_VERSION, Request};
+use crate::connection::Request;
 use crate::queue::attempts::CreateStatus;
-use crate::queue::enqueue::{commit, incomplete_response_error};
+use crate::queue::enqueue::{ANY_VERSION, commit, incomplete_response_error};
 use crate::queue::layout::Directory;
 use crate::queue::listing::order;
 
