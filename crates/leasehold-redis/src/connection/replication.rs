@@ -40,7 +40,7 @@ const WHAT: &str = "waiting for replicas";
 pub(super) enum Lane {
     /// Grants and register operations.
     Requests,
-    /// Renewals, and the script that opens a session.
+    /// Renewals of sessions and single-key locks.
     Renewals,
 }
 

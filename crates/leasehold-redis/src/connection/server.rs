@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_core::backend::sync::Mutex as SyncMutex;
 use leasehold_core::backend::{BackendError, Endpoint, Endpoints};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ pub(super) struct ServerConnection {
     pub(super) opened: Arc<OpenClient>,
     for_requests: WaitSlot,
     for_renewals: WaitSlot,
+    /// When the last attempt to replace this connection started.
+    replacement_at: SyncMutex<Option<Instant>>,
 }
 
 type WaitSlot = Mutex<(Option<Arc<WaitConnection>>, ConnectBackoff)>;
@@ -42,7 +45,20 @@ impl ServerConnection {
             opened: Arc::new(opened),
             for_requests: WaitSlot::default(),
             for_renewals: WaitSlot::default(),
+            replacement_at: SyncMutex::default(),
         }
+    }
+
+    /// Records an attempt to replace this connection, or returns `false` if the previous one
+    /// started less than `spacing` ago.
+    pub(super) fn begin_replacement(&self, spacing: Duration) -> bool {
+        let mut last = self.replacement_at.lock();
+        if last.is_some_and(|last| last.elapsed() < spacing) {
+            return false;
+        }
+
+        *last = Some(Instant::now());
+        true
     }
 
     /// Returns the lane's wait connection, connecting first if necessary.

@@ -461,3 +461,51 @@ async fn the_server_report_compares_required_and_connected_replicas() {
         assert_eq!(reports[0].findings.first().map(|finding| finding.severity), expected, "{reports:?}");
     }
 }
+
+/// Makes the primary refuse new connections, while the existing ones keep working.
+async fn refuse_new_connections(server: &RedisServer) {
+    server.command(&["ACL", "SETUSER", "app", "resetpass", ">rotated"]).await;
+}
+
+/// Creates a user, and returns the endpoint with its credentials.
+async fn add_user(server: &RedisServer) -> String {
+    server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all"]).await;
+    format!("app:secret@{}", server.endpoint())
+}
+
+#[tokio::test]
+async fn a_single_key_is_renewed_while_the_server_refuses_new_connections() {
+    let pair = Pair::start().await;
+    let keys = connect_single_key(&add_user(&pair.primary).await, LONG_TIMEOUT).await;
+    let guard = keys.lock("key").ttl(RENEWED_TTL).lock().await.unwrap();
+    let expiry = async || pair.primary.command(&["PEXPIRETIME", "key"]).await.text();
+    let first_expiry = expiry().await;
+
+    refuse_new_connections(&pair.primary).await;
+    until(async || expiry().await != first_expiry).await;
+
+    assert!(guard.held().is_held(), "{}", guard.held().lost().await);
+}
+
+#[tokio::test]
+async fn a_short_replica_outage_keeps_the_lock_while_the_server_refuses_new_connections() {
+    let pair = Pair::start().await;
+    let options = format!("replicas=1&ttl={RENEWED_TTL:?}");
+    let coordinator = connect(&add_user(&pair.primary).await, &options).await;
+    let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
+    let session = session_of(&coordinator).unwrap();
+    refuse_new_connections(&pair.primary).await;
+
+    // The outage lasts for a single `WAIT`.
+    pair.replica.pause();
+    pair.until_blocked().await;
+    until(async || pair.blocked_clients().await.is_empty()).await;
+    pair.replica.resume();
+
+    // A renewal that was already on its way doesn't prove anything.
+    for _ in 0..2 {
+        let before = expiry_at(&pair.primary, &session).await;
+        until(async || !guard.held().is_held() || expiry_at(&pair.primary, &session).await != before).await;
+    }
+    assert!(guard.held().is_held(), "{}", guard.held().lost().await);
+}
