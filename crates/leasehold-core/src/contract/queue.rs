@@ -206,9 +206,10 @@ pub enum QueueScope {
     Whole,
     /// All entries, for a caller that goes on to read some of them and needs current results.
     ///
-    /// Once a view in this scope has returned, the session's requests reflect every change that any
-    /// session observed before the view. A backend with
-    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) treats this scope as `Whole`.
+    /// The view, and every later request of the session, reflects all changes that any session
+    /// observed before the call. However, a backend with
+    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) treats this scope as `Whole`, so
+    /// its view may still come from a replica.
     CaughtUp,
     /// This attempt's entry, which was created through this handle.
     ///

@@ -116,7 +116,8 @@ impl RenewalTracker {
         self.extend(liveness, |window, now| window.on_synced(sent_at, now));
     }
 
-    /// Records that a short connection was accepted and has committed a transaction.
+    /// Records that a short connection was accepted and has committed a transaction. A read-only
+    /// session, which never has entries, only sends a `sync`.
     pub(crate) fn on_touched(&mut self, liveness: &LivenessCell, sent_at: Timestamp) {
         self.quorum_at = self.quorum_at.max(sent_at);
         self.extend(liveness, |window, now| window.on_connected(sent_at, now));

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::Backoff;
+use leasehold_core::backend::{Backoff, Finding, Severity};
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 use zookeeper_client::Error;
@@ -43,6 +43,23 @@ pub(crate) fn assumed_tick(ttl: Duration) -> Duration {
 /// Limits an estimate to half of a granted TTL, because servers grant at least two ticks.
 fn usable_tick(estimate: Duration, ttl: Duration) -> Duration {
     estimate.max(ASSUMED_TICK).min(ttl / 2)
+}
+
+/// Returns a warning if a learned tick takes up more of the TTL than it does with the defaults,
+/// which leaves the session less time to survive a failover.
+pub(crate) fn long_tick_warning(tick: Duration, ttl: Duration) -> Option<Finding> {
+    if tick <= ASSUMED_TICK.max(ttl / 10) {
+        return None;
+    }
+
+    Some(Finding::new(
+        Severity::Warning,
+        format!(
+            "the servers' session limits suggest a tickTime of {tick:?}, so with a TTL of {ttl:?}, locks \
+             may not survive a failover"
+        ),
+        format!("set the tick option to the servers' tickTime, or raise the TTL to {:?}", tick * 10),
+    ))
 }
 
 /// A backend's estimate of the servers' tick.
@@ -106,6 +123,15 @@ mod tests {
     fn the_assumed_tick_is_never_more_than_half_the_ttl() {
         assert_eq!(assumed_tick(Duration::from_secs(10)), Duration::from_secs(3));
         assert_eq!(assumed_tick(Duration::from_secs(4)), Duration::from_secs(2));
+    }
+
+    #[test]
+    fn only_a_long_tick_with_a_short_ttl_causes_a_warning() {
+        let warns =
+            |tick, ttl| long_tick_warning(Duration::from_secs(tick), Duration::from_secs(ttl)).is_some();
+
+        assert!(warns(15, 30));
+        assert!(!warns(15, 150) && !warns(3, 30) && !warns(3, 6));
     }
 
     #[tokio::test]

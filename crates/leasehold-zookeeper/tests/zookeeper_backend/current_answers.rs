@@ -11,6 +11,8 @@ use leasehold_core::{Coordinator, Error, ErrorKind, Leadership, MutexGuard, Opti
 use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::network::Network;
 use leasehold_fixtures::servers::{ZooKeeperCluster, ZooKeeperServer};
+use leasehold_testkit::TEST_TIMEOUT;
+use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -161,6 +163,52 @@ async fn a_read_only_connection_sends_no_transaction() {
     }
 
     assert!(!log.take().contains(&Check));
+}
+
+/// The client backs off during an outage, so short connections are the first to get through.
+#[tokio::test]
+async fn a_read_only_connection_sends_no_transaction_after_an_outage() {
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let proxy = Proxy::start(&log.endpoint).await;
+    let builder = long_timeout_builder(backend(&proxy.endpoint())).namespace(namespace());
+    let builder = builder.ttl(TTL).request_timeout(TEST_TIMEOUT);
+    let reader = builder.read_only(true).connect().await.unwrap();
+
+    proxy.cut();
+    sleep(Duration::from_secs(8)).await;
+    proxy.heal();
+    soon(reader.register("r").read()).await.unwrap();
+
+    let requests = log.take();
+    assert!(!requests.contains(&Check), "{requests:?}");
+}
+
+#[tokio::test]
+async fn asking_for_a_missing_leader_takes_one_transaction() {
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let election = coordinator([log.endpoint.clone()], &namespace()).await.election("e");
+
+    assert_eventually(1, async || {
+        log.take();
+        assert!(election.leader().await.unwrap().is_none());
+        log.take().iter().filter(|request| **request == Check).count()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn concurrent_callers_share_the_listing_of_an_election() {
+    const CALLERS: usize = 50;
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let ns = namespace();
+    let _leadership = coordinator([server().await.endpoint()], &ns).await.election("e").campaign().await;
+    let election = coordinator([log.endpoint.clone()], &ns).await.election("e");
+    log.take();
+
+    try_join_all((0..CALLERS).map(|_| election.leader())).await.unwrap();
+
+    let listings = log.take().iter().filter(|request| **request == GetChildren).count();
+    assert!(listings < CALLERS, "{listings} listings for {CALLERS} callers");
 }
 
 #[tokio::test]

@@ -55,6 +55,10 @@ async fn a_live_session_adopts_a_long_tick_even_if_the_first_probes_fail() {
     // The second step of the probe asks for a short session.
     until(async || log.take_requested_ttls().iter().any(|ttl| *ttl < TTL)).await;
     until_tick_is_respected(&*session).await;
+
+    let mut warnings = session.warnings().unwrap();
+    let warnings = soon(warnings.wait_for(|warnings| !warnings.is_empty())).await.unwrap();
+    assert!(warnings[0].description.contains("a tickTime of 5s"), "{warnings:?}");
 }
 
 #[tokio::test]

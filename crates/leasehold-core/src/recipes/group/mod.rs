@@ -129,7 +129,7 @@ impl Group {
 
     /// Lists the members in the order in which they joined.
     ///
-    /// The list reflects every change that any client completed before the call.
+    /// The list is as up to date as a [`Register`](crate::Register) read.
     ///
     /// # Errors
     /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
