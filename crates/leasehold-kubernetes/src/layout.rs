@@ -277,6 +277,10 @@ impl Layout {
 }
 
 #[cfg(test)]
+#[path = "stored_format_tests.rs"]
+mod stored_format_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
