@@ -384,6 +384,16 @@ mod tests {
     }
 
     #[test]
+    fn modes_and_attempt_ids_keep_their_stored_format() {
+        let permits = |marked| Mode::Permits { count: 3, limit: 8, marked };
+        let modes = [Mode::Exclusive, Mode::Shared, permits(false), permits(true)];
+        let attempt = AttemptId { session_nonce: 0xab, number: 0x1f };
+
+        assert_eq!(modes.map(|mode| mode.to_string()), ["x", "s", "p3of8", "p3of8g"]);
+        assert_eq!(attempt.to_string(), "00000000000000ab000000000000001f");
+    }
+
+    #[test]
     fn mode_round_trips_and_invalid_text_is_rejected() {
         let permits = |marked| Mode::Permits { count: 3, limit: 8, marked };
         for mode in [Mode::Exclusive, Mode::Shared, permits(false), permits(true)] {

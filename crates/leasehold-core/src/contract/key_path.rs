@@ -581,4 +581,36 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn paths_keep_their_stored_format() {
+        let namespace = Namespace::parse("team/prod 1").unwrap();
+        let kinds = KeyKind::QUEUES.into_iter().chain(KeyKind::REGISTERS);
+
+        let segments: Vec<_> = kinds.map(|kind| format!("{kind:?} {}", kind.segment())).collect();
+
+        let expected = [
+            "Mutex locks",
+            "RwLock rw-locks",
+            "Semaphore semaphores",
+            "Election elections",
+            "Group groups",
+            "Partition partitions",
+            "DoubleBarrier double-barriers",
+            "OnceRun once-runs",
+            "Schedule schedules",
+            "Barrier barriers",
+            "DoubleBarrierRound double-barrier-rounds",
+            "Latch latches",
+            "Once once",
+            "Register registers",
+            "ScheduleState schedule-states",
+        ];
+        assert_eq!(segments, expected);
+        assert_eq!(KeyPath::format_version(&namespace).as_str(), "team/prod%201/!format");
+        assert_eq!(KeyPath::recent_times(&namespace).as_str(), "team/prod%201/!times");
+        assert_eq!(path("aZ9-_.~ !%/*:ü").as_str(), "leasehold/locks/aZ9-_.~%20%21%25%2F%2A%3A%C3%BC");
+        assert_eq!(path("..").as_str(), "leasehold/locks/%2E.");
+        assert_eq!(join_names("a/%", "b/%"), "a%2F%25/b/%");
+    }
 }

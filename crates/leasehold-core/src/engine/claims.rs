@@ -164,6 +164,11 @@ mod tests {
 
         assert_eq!(claims.encode(), "offering.new.7.dmuwEt");
         assert_eq!(Claims::decode("offering.new.7.dmuwEt.later"), Some(claims));
+        assert_eq!(
+            MemberState::ALL.map(MemberState::name),
+            ["healthy", "offering", "probing", "full", "empty"]
+        );
+        assert!(!Claims::decode("healthy.settled.0.").unwrap().is_new);
     }
 
     #[test]

@@ -229,4 +229,24 @@ mod tests {
         assert_eq!(written, "host=a&pid=1&since=1&purpose=&asked=somebody&broken=b&later=1%26&flag");
         assert_eq!(EntryValue::decode(&written), Some(value));
     }
+
+    #[test]
+    fn entry_value_keeps_its_stored_format() {
+        const STORED: &str = "host=web%2D1&pid=7&since=1500&purpose=a%20b&value=%FF%26&asked=ops&broken=root\
+            &job=0123456789ab&recovery=0a&claims=healthy.new.0.";
+        let value = EntryValue {
+            holder: Arc::new(HolderInfo::new("web-1", 7).with_purpose("a b")),
+            since: UNIX_EPOCH + Duration::from_millis(1500),
+            payload: Bytes::from_static(b"\xff&"),
+            release_requested_by: Some("ops".into()),
+            force_released_by: Some("root".into()),
+            job: "0123456789ab".into(),
+            recovery_id: Some("0a".into()),
+            claims: Some("healthy.new.0.".into()),
+            unknown_fields: String::new(),
+        };
+
+        assert_eq!(value.encode(), STORED);
+        assert_eq!(EntryValue::decode(STORED.as_bytes()), Some(value));
+    }
 }

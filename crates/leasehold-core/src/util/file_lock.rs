@@ -175,6 +175,7 @@ mod tests {
         let expected = FileId(inode.parse().unwrap(), created.replace('.', "").parse().unwrap());
 
         assert_eq!(FileId::of(&file).unwrap(), expected);
+        assert_eq!(FileId(12, 34).to_string(), "12-34", "recovery files store this text");
         assert_eq!(FileId::at(&path), Some(expected));
         assert_eq!(FileId::at(&link), Some(expected));
         assert_eq!(FileId::at(&folder.path().join("missing")), None);

@@ -372,4 +372,19 @@ mod tests {
         assert_eq!(foreign_layout("/app/lock").encode(attempt, Mode::Exclusive, b""), b"");
         assert_eq!(foreign_layout("a//").prefix(), "a///");
     }
+
+    #[test]
+    fn keys_and_values_keep_their_stored_format() {
+        const ATTEMPT: &str = "00000000000000ab0000000000000001";
+        let attempt = ATTEMPT.parse().unwrap();
+        let keyspace = Keyspace::default();
+        let layout = Layout::of(&keyspace, &path("a"));
+
+        assert_eq!(layout.entry_key(SLOT), "leasehold/locks/a/1f-2");
+        assert_eq!(layout.encode(attempt, Mode::Shared, b"value"), format!("{ATTEMPT} s\nvalue").as_bytes());
+        assert_eq!(layout.tombstone_key(attempt), format!("leasehold/locks/a!{ATTEMPT}"));
+        assert_eq!(layout.notify_flag_key(), "leasehold/locks/a!notify");
+        assert_eq!(layout.notification_key(0xab), "leasehold/locks/a!notify-00000000000000ab");
+        assert_eq!(session_key(&keyspace, 0x1f), "leasehold/!sessions/1f");
+    }
 }

@@ -6,18 +6,12 @@ use std::convert::Infallible;
 use std::future::pending;
 
 use leasehold_core::backend::KeyPath;
-use leasehold_core::config::{HolderInfo, Namespace};
-use leasehold_core::{Coordinator, Timetable};
+use leasehold_core::config::Namespace;
+use leasehold_core::fencing::Fence;
+use leasehold_core::{FencingToken, Timetable};
 use leasehold_fixtures::until;
 use leasehold_memory::MemoryService;
 use leasehold_stored_data::contents::HOUR;
-
-async fn connect() -> (MemoryService, Coordinator) {
-    let service = MemoryService::with_tokio_time();
-    let builder = Coordinator::builder(service.backend()).holder(HolderInfo::new("web", 7));
-    let coordinator = builder.connect().await.unwrap();
-    (service, coordinator)
-}
 
 /// Waits until the queue at `path` has an entry, and returns the entry's mode and payload.
 async fn entry_at(service: &MemoryService, path: &str) -> (String, String) {
@@ -39,7 +33,7 @@ fn value_at(service: &MemoryService, path: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn entries_keep_their_paths_modes_and_payloads() {
-    let (service, coordinator) = connect().await;
+    let (service, coordinator) = MemoryService::for_test().await;
     let job = coordinator.once("a/b").occurrence("c/d");
     let schedule = coordinator.schedule("a", Timetable::every(HOUR).unwrap());
     let double_barrier = coordinator.double_barrier("a", 2);
@@ -85,7 +79,7 @@ async fn entries_keep_their_paths_modes_and_payloads() {
 
 #[tokio::test(start_paused = true)]
 async fn barriers_counters_and_json_registers_keep_their_values() {
-    let (service, coordinator) = connect().await;
+    let (service, coordinator) = MemoryService::for_test().await;
 
     coordinator.barrier("up").set().await.unwrap();
     coordinator.barrier("down").set().await.unwrap();
@@ -97,4 +91,18 @@ async fn barriers_counters_and_json_registers_keep_their_values() {
     assert_eq!(value_at(&service, "leasehold/barriers/down"), "lifted");
     assert_eq!(value_at(&service, "leasehold/registers/count"), "-42");
     assert_eq!(value_at(&service, "leasehold/registers/json"), "[1,2]");
+}
+
+/// Applications store these in their own databases.
+#[test]
+fn tokens_and_fences_keep_their_text_and_bytes() {
+    let writer = FencingToken::new(1, 2, 3);
+    let reader = FencingToken::new(4, 5, 6);
+    let mut fence = Fence::new();
+    fence.check_exclusive(writer).unwrap();
+    fence.check_shared(reader).unwrap();
+
+    assert_eq!(writer.to_bytes(), [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 3]);
+    assert_eq!(fence.to_bytes()[..], [writer.to_bytes(), reader.to_bytes()].concat());
+    assert_eq!(fence.to_string(), "00000001000000000000000200000003-00000004000000000000000500000006");
 }

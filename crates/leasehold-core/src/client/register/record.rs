@@ -334,4 +334,14 @@ mod tests {
             assert_eq!((record.write_status(mine), record.is_successor_of(4)), (WriteStatus::Unknown, false));
         }
     }
+
+    #[test]
+    fn header_keeps_its_stored_format() {
+        const STORED: &str = "leasehold/1 17:00000000000000ff -:000000000000000a\nnew";
+        let first = stored(encode_first(make_write_id(None, 10), b"old"), 17);
+
+        assert_eq!(first.encode_next(make_write_id(17, 255), b"new"), STORED);
+        assert_eq!(stored(STORED.into(), 18).write_ids, [make_write_id(17, 255), make_write_id(None, 10)]);
+        assert_eq!(PLACEHOLDER, b"leasehold/1 reserved\n");
+    }
 }

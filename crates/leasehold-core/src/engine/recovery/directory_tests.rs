@@ -38,6 +38,25 @@ fn make_older(path: &Path, age: Duration) {
 }
 
 #[test]
+fn recovery_file_keeps_its_stored_format() {
+    let (_folder, path, observer) = observer();
+
+    for (needs_record, proof, record) in [(false, "process", ""), (true, "job", "ended\n")] {
+        let (id, file) = kill(try_open(&path, needs_record).unwrap());
+        if needs_record {
+            JobRecord::open(&file).unwrap().record_end().unwrap();
+        }
+
+        let device = file.metadata().unwrap().dev();
+        let identity = format!("{} {device} {}", observer.boot, FileId::at(&file).unwrap());
+        let expected = format!("leasehold-recovery-1 {id} {identity} {proof} 15\n{record}");
+        assert_eq!(fs::read_to_string(path.join(format!("{id}.lock"))).unwrap(), expected);
+        assert!(observer.scan().contains(&id));
+        assert!(path.join(format!("{id}.dead")).exists());
+    }
+}
+
+#[test]
 fn process_counts_as_dead_only_after_it_exits() {
     let (_folder, path, observer) = observer();
     assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o700);

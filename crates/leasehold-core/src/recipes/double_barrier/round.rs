@@ -129,4 +129,20 @@ mod tests {
         let error = Round::read(Some(&register("round=1&phase=open&parties=a,b".into()))).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Corrupt);
     }
+
+    #[test]
+    fn barrier_state_keeps_its_stored_format() {
+        const PARTIES: &str = "00000000000000070000000000000001,00000000000000080000000000000001";
+
+        for (phase, text) in
+            [(RoundPhase::Open, "open"), (RoundPhase::Done, "done"), (RoundPhase::Broken, "broken")]
+        {
+            let stored = format!("round=12&phase={text}&parties={PARTIES}");
+            let parties = PARTIES.split(',').map(|party| party.parse().unwrap()).collect();
+            let round = Round { number: 12, phase, parties };
+
+            assert_eq!(round.encode(), stored);
+            assert_eq!(Round::decode(stored.as_bytes()), Some(round));
+        }
+    }
 }

@@ -95,4 +95,13 @@ mod tests {
             assert_eq!(LatchRound::decode(foreign.as_bytes()), None, "{foreign}");
         }
     }
+
+    #[test]
+    fn latch_state_keeps_its_stored_format() {
+        const STORED: &str = "first=7&round=9&count=3&left=2";
+        let round = LatchRound { first: 7, number: 9, count: 3, remaining: 2 };
+
+        assert_eq!(round.encode(), STORED);
+        assert_eq!(LatchRound::decode(STORED.as_bytes()), Some(round));
+    }
 }

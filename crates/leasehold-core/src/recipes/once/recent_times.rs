@@ -82,3 +82,19 @@ impl RecentTimes {
         if next == *self { None } else { Some(next) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_times_keep_their_stored_format() {
+        const STORED: &str = "1000 2000\n3000 web%2D1\n4000 db";
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let hosts = vec![("web-1".into(), at(3)), ("db".into(), at(4))];
+        let recent = RecentTimes { times: vec![at(1), at(2)], hosts };
+
+        assert_eq!(recent.encode(), STORED);
+        assert_eq!(RecentTimes::decode(STORED.as_bytes()), recent);
+    }
+}

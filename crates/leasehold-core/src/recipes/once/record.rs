@@ -184,4 +184,22 @@ mod tests {
             assert_eq!(Record::decode(&valid.replace(part, damage).into()), None, "{part:?}");
         }
     }
+
+    #[test]
+    fn record_keeps_its_stored_format() {
+        for (expires_at, expires) in [(None, "never"), (Some(UNIX_EPOCH + Duration::from_secs(9)), "9000")] {
+            let stored = format!("at=1500&took=7&expires={expires}&by={BY}&host=web%2D1\ndone");
+            let record = Record {
+                completed_at: UNIX_EPOCH + Duration::from_millis(1500),
+                duration: Duration::from_millis(7),
+                expires_at,
+                attempt: BY.parse().unwrap(),
+                host: "web-1".to_owned(),
+                result: "done".into(),
+            };
+
+            assert_eq!(record.encode(), stored);
+            assert_eq!(Record::decode(&stored.into()), Some(record));
+        }
+    }
 }

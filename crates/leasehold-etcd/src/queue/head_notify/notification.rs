@@ -132,4 +132,15 @@ mod tests {
             assert_eq!(decode(bad), None, "{}", String::from_utf8_lossy(bad));
         }
     }
+
+    #[test]
+    fn notification_keeps_its_stored_format() {
+        const STORED: &[u8] = b"00000000000000ab0000000000000001 1f-2 50\n";
+        let attempt = "00000000000000ab0000000000000001".parse().unwrap();
+        let slot = KeySlot { class: EntryClass::Exclusive, session: 0x1f, number: 2 };
+        let head = EntryRef { attempt, slot, order: 50 };
+
+        assert_eq!(encode(head, &[]), STORED);
+        assert_eq!(decode(STORED), Some(HeadNotification { head, successors: Vec::new() }));
+    }
 }

@@ -103,4 +103,18 @@ mod tests {
             assert_eq!(parse_name(&foreign), None, "{foreign}");
         }
     }
+
+    #[test]
+    fn node_names_keep_their_stored_format() {
+        const ATTEMPT: &str = "00000000000000ab0000000000000001";
+        let attempt = ATTEMPT.parse().unwrap();
+
+        for (original_zxid, rest) in [(None, "s-0000000012"), (Some(0x1f), "s-000000000000001f-0000000012")] {
+            let stored = format!("{ATTEMPT}-{rest}");
+            let name = NodeName { attempt, mode: Mode::Shared, original_zxid, sequence: 12 };
+
+            assert_eq!(format_name(&name), stored);
+            assert_eq!(parse_name(&stored), Some(name));
+        }
+    }
 }
