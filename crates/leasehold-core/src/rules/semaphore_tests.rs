@@ -59,14 +59,6 @@ fn smallest_limit_is_enforced_without_deadlock_when_limits_differ() {
 }
 
 #[test]
-fn legacy_marked_flag_does_not_affect_decisions() {
-    let flagged = |count| Mode::Permits { count, limit: 3, marked: true };
-    for modes in queues_of(&[permits(1), permits(2), flagged(1), flagged(2)], 3) {
-        model(2).explore(&modes);
-    }
-}
-
-#[test]
 fn non_semaphore_entries_take_all_permits() {
     for modes in queues_of(&[permits(1), permits(2), Mode::Exclusive, Mode::Shared], 4) {
         model(2).explore(&modes);

@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(FileId::at(&link), Some(expected));
         assert_eq!(FileId::at(&folder.path().join("missing")), None);
 
-        // Earlier versions stored this identity.
+        // The fallback must report the same identity.
         if cfg!(target_env = "gnu") {
             assert_eq!(FileId::from_metadata(&file.metadata().unwrap()), expected);
         }

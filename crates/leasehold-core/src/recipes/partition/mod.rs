@@ -17,9 +17,6 @@
 //!    stop waiting, or release the lock when their work finishes. A lost member's locks and claims
 //!    expire with the same session, and an unclaimed item becomes open to every member.
 //! 5. **Cancellation.** Dropping the future aborts the member's task.
-//! 6. **Version 0.2** only counts members in exclusive mode and doesn't publish claims. In a mixed
-//!    group, each version divides all the items among its own members, and the locks keep the two
-//!    apart.
 
 mod capacity;
 mod claimant;

@@ -162,7 +162,7 @@ impl Timetable {
 
         #[cfg(feature = "cron")]
         if let Some((expression, zone)) = text.rsplit_once(' ') {
-            // Skip the ambiguity check, because version 0.2 stored ambiguous expressions.
+            // Skip the ambiguity check, because a stored timetable must always stay readable.
             let rule = CronRule::new(expression, zone).ok()?;
             return Some(Self(Rule::Cron(Arc::new(rule))));
         }

@@ -192,10 +192,9 @@ async fn claim_changes_do_not_notify_group_watchers() {
     assert_eq!(fleet.shares(), [10, 0]);
 }
 
-/// The mode is part of the stored format: version 0.2 reserves a share for every member that joins
-/// in exclusive mode.
+/// The mode is part of the stored format.
 #[tokio::test(start_paused = true)]
-async fn members_join_in_shared_mode_for_compatibility_with_0_2() {
+async fn members_join_in_shared_mode() {
     let fleet = Fleet::settled(&[1]).await;
     assert_eq!(fleet.service.entries(&group_path())[0].mode, Mode::Shared);
 }
