@@ -104,6 +104,7 @@ kubernetes() {
     selected=$(ci/lib/servers.sh kubernetes "$1")
     export "${selected?}"
     cargo build "${without_tools[@]}" --example controller
+    all_tests --test stored_data -- kubernetes::
     tests_in crates/leasehold-kubernetes
 }
 

@@ -37,6 +37,7 @@ test_version() {
     fi
     # Run the same subset of cases as ci/verify.sh, so that each version takes only a few minutes.
     env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service" -- "${skipped[@]}"
+    env "$selected" cargo test "${without_tools[@]}" --test stored_data -- "$service::"
     case $service in
         etcd)
             # Debian's etcd has a bug that can fail the compaction test.
