@@ -82,8 +82,13 @@ pub(super) async fn new_expired_and_deleted_occurrences_run(coordinator: &Coordi
     let billing = coordinator.once(BILLING);
 
     assert!(run(&coordinator.once(EXPORT).occurrence(EXPIRED_EXPORT)).await.ran_here());
-    assert!(run(&billing.occurrence("next")).await.ran_here());
+    let next = run(&billing.occurrence("next")).await;
+    assert!(next.ran_here());
     assert_eq!(history(billing.clone()).await, [EARLIER_BILL, LATER_BILL, "next"]);
+
+    let superseded = completion(&billing.occurrence(LATER_BILL)).await;
+    let expiry = next.completed_at() + 7 * DAY;
+    assert_eq!(superseded.expires_at(), Some(expiry), "the job's pointer leads to its latest record");
 
     assert!(billing.occurrence(LATER_BILL).delete().await.unwrap());
     assert_eq!(history(billing.clone()).await, [EARLIER_BILL, "next"]);
