@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_core::backend::EnqueueStatus;
-use leasehold_fixtures::contract::{lock, session_options, try_enqueue};
-use leasehold_fixtures::servers::{RedisReply, RedisServer, ServerOptions};
+use leasehold_fixtures::contract::{lock, register, session_options, try_enqueue};
+use leasehold_fixtures::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 use leasehold_redis::RedisScheme;
 use leasehold_stored_data::contents::HOUR;
 use leasehold_stored_data::{backend_at, check_records, check_tokens, sample_dirs};
@@ -70,4 +70,35 @@ async fn keys_and_entries_keep_their_stored_format() {
         format!("locks/a/{order:016}/{HOLDER}"),
     ];
     assert_eq!(server.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts(), index);
+}
+
+/// The samples only use database 0, whose keys have no number.
+#[tokio::test]
+async fn keys_in_other_databases_keep_their_stored_format() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let backend = backend_at(RedisScheme, &format!("redis://{}/12", server.endpoint()));
+
+    let _session = backend.open_session(session_options(HOUR, TEST_TIMEOUT)).await.unwrap();
+
+    let mut client = RedisClient::connect(&server.endpoint()).await.unwrap();
+    client.command(&["SELECT", "12"]).await.unwrap();
+    let markers = client.command(&["KEYS", "*!format"]).await.unwrap();
+    assert_eq!(markers.texts(), ["{leasehold}@12:register:!format"]);
+}
+
+/// A process leaves this tombstone if it stops before the Redis replicas confirm its deletion.
+#[tokio::test]
+async fn an_unconfirmed_deletion_keeps_its_stored_format() {
+    const TOMBSTONE: &str = "{leasehold}:register:registers/a";
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let backend = backend_at(RedisScheme, &format!("redis://{}", server.endpoint()));
+    let session = backend.open_session(session_options(HOUR, TEST_TIMEOUT)).await.unwrap();
+    server.command(&["HSET", TOMBSTONE, "unconfirmed", "0000000000000007"]).await;
+    server.command(&["ZADD", "{leasehold}:registers", "0", "registers/a"]).await;
+
+    let stored = session.read(&register("a")).await.unwrap();
+
+    assert_eq!(stored, None);
+    let left = server.keys("*:register*").await;
+    assert_eq!(left, ["{leasehold}:register:!format"], "the read removes the tombstone");
 }
