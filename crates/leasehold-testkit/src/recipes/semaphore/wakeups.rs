@@ -225,7 +225,7 @@ pub(super) async fn a_frozen_waiter_ties_up_only_its_own_permits(service: Arc<dy
     let observer = fixture.observer().await;
     let semaphore = coordinator.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
-    // Simulate a frozen process whose entry has the flag that version 0.1 stored for holders.
+    // Simulate a frozen process whose entry is marked.
     let mode = Mode::Permits { count: 1, limit: 2, marked: true };
     let frozen = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
