@@ -1,4 +1,4 @@
-//! Kubernetes' sample is a list of Leases. The backend's unit tests also open it, without a server.
+//! Kubernetes' sample is a list of Leases. The backend's own tests also open it, without a server.
 
 use std::fs;
 use std::path::Path;
