@@ -175,8 +175,11 @@ async fn a_session_is_renewed_during_the_reconnect_backoff() {
     let ids = AttemptIds::new().unwrap();
     let session = open_and_disconnect(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
-    // The client reconnects, and the session works.
-    soon(enqueue_exclusive(&*session.queue(&lock(&ns, "a")), ids.next())).await;
+
+    // The client reconnects, and the session works. A short connection that is still under way can
+    // take the session over once more, which loses the reply.
+    let queue = session.queue(&lock(&ns, "a"));
+    soon(retry_transient(async || try_enqueue(&*queue, ids.next()).await)).await;
 }
 
 #[tokio::test]
