@@ -14,6 +14,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
 /// The maximum length of the stored lists of former timetables and rewound times.
 const MAX_HISTORY: usize = 8;
 
+/// How often a waiting leader checks whether its time zone's rules have changed.
+const ZONE_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
 /// The options that decide which occurrence runs, and when.
 #[derive(Debug, Clone)]
 pub(super) struct Policy {
@@ -82,6 +85,7 @@ impl<'a> Plan<'a> {
     pub(super) fn advance(&mut self, host: &str) {
         self.settle_old_claim();
         self.give_up_if_exhausted();
+        self.follow_zone_update();
         self.adopt_timetable();
         self.correct_future_times();
 
@@ -119,11 +123,17 @@ impl<'a> Plan<'a> {
 
     /// Returns the next time at which [`Plan::advance`] has something to do.
     pub(super) fn wake_time(&self) -> WallTime {
-        match self.state.next_start() {
+        let wake_time = match self.state.next_start() {
             // A newer occurrence can replace a waiting retry.
             Some(start) if self.state.current.is_some() => start.min(self.timeline().after(self.now)),
             Some(start) => start,
             None => WallTime::NEVER,
+        };
+
+        if self.policy.timetable.has_zone() {
+            wake_time.min(self.now + ZONE_CHECK_INTERVAL)
+        } else {
+            wake_time
         }
     }
 
@@ -195,6 +205,27 @@ impl<'a> Plan<'a> {
         if let Some(Occurrence { due, attempts, .. }) = self.state.current.take() {
             self.reports.push(Report::Failed { due, attempts });
         }
+    }
+
+    /// Moves `next` to the nearest due time if it was computed with other time zone rules.
+    /// Otherwise, the occurrence could run at both its old and its new time.
+    fn follow_zone_update(&mut self) {
+        let timetable = &self.policy.timetable;
+        let is_only_timetable = self.state.former.is_empty() && self.state.timetable == timetable.to_string();
+        if !timetable.has_zone() || !is_only_timetable {
+            return;
+        }
+
+        let stored = self.state.next;
+        let later = timetable.after(stored - WallTime::TICK);
+        if later == stored {
+            return;
+        }
+
+        let begun = self.state.last_begun.unwrap_or(WallTime::EPOCH);
+        let first_nearer = timetable.after(begun.max(stored - later.since(stored)));
+        self.state.next =
+            if first_nearer < stored { self.timeline().last(first_nearer, stored) } else { later };
     }
 
     /// Applies this leader's timetable from now on. Occurrences that are already due stay due.
@@ -358,5 +389,59 @@ impl<'a> Plan<'a> {
         };
         self.state.current = Some(occurrence);
         self.state.lost_runner = None;
+    }
+}
+
+#[cfg(all(test, feature = "cron"))]
+mod tests {
+    use super::*;
+    use crate::contract::contenders::AttemptIds;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Returns the time `count` hours after the start of a Monday.
+    fn hour(count: u32) -> WallTime {
+        WallTime::EPOCH + HOUR * 24 * 20_822 + HOUR * count
+    }
+
+    /// Leads a job from `start` until `end`, and returns the due times of its runs. The stored
+    /// state has `begun` and `next`.
+    fn runs(expression: &str, begun: Option<u32>, next: u32, start: u32, end: u32) -> Vec<WallTime> {
+        let timetable = Timetable::cron(expression, "UTC").unwrap();
+        let mut state = State::new(timetable.to_string(), hour(next), hour(0));
+        state.last_begun = begun.map(hour);
+        let policy = Policy { timetable, attempts: 1, backoff: HOUR, catch_up: 10, max_delay: Duration::MAX };
+        let entry = AttemptIds::new().unwrap().next();
+
+        let mut runs = Vec::new();
+        let mut now = hour(start);
+        while now < hour(end) {
+            let mut plan = Plan::new(&policy, entry, Some(state), now);
+            plan.advance("host");
+            if let Some((occurrence, _)) = plan.state.running() {
+                runs.push(occurrence.due);
+                plan.record(&Outcome::Succeeded);
+            }
+
+            assert!(plan.wake_time() <= now + ZONE_CHECK_INTERVAL);
+            now = plan.wake_time().max(now);
+            state = plan.state;
+        }
+        runs
+    }
+
+    /// A state that is an hour off is what the former rules of a time zone leave behind.
+    #[test]
+    fn each_occurrence_runs_once_after_a_zone_update_has_moved_it() {
+        for old_hour in [8, 10] {
+            let next = 24 + old_hour;
+            for start in [old_hour, 20, 24 + 8, 24 + 9, 24 + 10, 24 + 12] {
+                let daily = runs("0 9 * * *", Some(old_hour), next, start, 72);
+                assert_eq!(daily, [hour(24 + 9), hour(48 + 9)], "from hour {start}, due at {next}");
+            }
+
+            let never_begun = runs("0 9 * * MON,TUE", None, next, 12, 7 * 24);
+            assert_eq!(never_begun, [hour(24 + 9)], "due at {next}");
+        }
     }
 }

@@ -100,7 +100,8 @@ impl Timetable {
     /// falls in a repeated hour, it runs only the first time round. All other jobs run whenever the
     /// local time matches, so an hourly job runs 23 or 25 times on the day the clocks change.
     ///
-    /// The time zone's rules are read from the system database once, when you call this function.
+    /// The time zone's rules come from the system database. If that is updated, a running schedule
+    /// follows within ten minutes.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidArgument`] if the expression is invalid, is ambiguous or never matches
@@ -176,6 +177,11 @@ impl Timetable {
             #[cfg(feature = "cron")]
             Rule::Cron(rule) => rule.after(time).unwrap_or(WallTime::NEVER),
         }
+    }
+
+    /// Returns `true` if an update of the time zone database can move the due times.
+    pub(super) fn has_zone(&self) -> bool {
+        !matches!(self.0, Rule::Every { .. })
     }
 
     /// Returns a lower bound on the gap between due times.
