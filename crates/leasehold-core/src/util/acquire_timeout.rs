@@ -45,6 +45,12 @@ impl Deadline {
         self.instant
     }
 
+    /// Returns the timeout for the next acquisition. If no time is left, that acquisition fails
+    /// without a request, and only reports a busy lock if it knows of a blocker.
+    pub(crate) fn next_timeout(&self) -> AcquireTimeout {
+        self.remaining().unwrap_or(AcquireTimeout::After(Duration::ZERO))
+    }
+
     /// Returns the timeout for the next step, or `None` if the deadline has passed.
     pub(crate) fn remaining(&self) -> Option<AcquireTimeout> {
         let Some(instant) = self.instant else { return Some(self.timeout) };

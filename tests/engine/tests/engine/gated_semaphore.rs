@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use leasehold::interop::ClientLayout;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, OptionalExt, Semaphore, SemaphorePermit};
@@ -14,7 +15,7 @@ use leasehold_testkit::hooks::HookedBackend;
 use leasehold_testkit::is_busy;
 use leasehold_testkit::polls::drop_at_every_poll;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -41,6 +42,18 @@ fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
     let layout = ForeignQueueLayout::new(ClientLayout::Curator, KeyKind::Semaphore);
     let at = |layout| service.entries(&KeyPath::verbatim(&Namespace::default(), layout, PATH).unwrap()).len();
     (at(layout.for_gate_lock()), at(layout.with_limit(limit)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_free_semaphore_is_not_busy_if_the_driver_is_late() {
+    let service = MemoryService::with_tokio_time();
+    let semaphore = semaphore(&connect(&service).await, 1);
+
+    // The clock jumps after the call has spawned its task, but before that task first runs.
+    let (outcome, _) =
+        tokio::join!(biased; semaphore.try_acquire_for(secs(2)), async { advance(secs(3)).now_or_never() });
+
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use leasehold::ErrorKind;
+use leasehold::composite::MultiLock;
 use leasehold::memory::{Fault, Operation};
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
@@ -45,6 +46,23 @@ async fn call_past_its_deadline_fails_without_sending_a_request() {
     assert_about(start.elapsed(), secs(2));
     wait_until_idle().await;
     assert_eq!(enqueues.load(SeqCst), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn multi_lock_that_runs_out_of_time_is_only_busy_if_it_saw_a_blocker() {
+    let (service, [coordinator, other]) = setup().await;
+    let both = MultiLock::new().member("here", coordinator.mutex("a")).member("here", coordinator.mutex("b"));
+
+    // The first member is granted in time, but its caller only runs again after the deadline.
+    let mut locking = Box::pin(both.try_lock_for(secs(2)));
+    assert!((&mut locking).now_or_never().is_none());
+    sleep(secs(3)).await;
+    assert_eq!(locking.await.unwrap_err().kind(), ErrorKind::Unavailable);
+    wait_until_idle().await;
+    assert!(service.entries(&path("a")).is_empty());
+
+    let _guard = other.mutex("b").lock().await.unwrap();
+    assert!(is_busy(both.try_lock_for(secs(2)).await));
 }
 
 /// The driver can serve 100 reads per second, but gets 200.

@@ -212,7 +212,8 @@ impl MultiLock {
     /// # Errors
     /// - [`ErrorKind::Busy`] if a member is still busy when the timeout expires. The error says
     ///   which one.
-    /// - [`ErrorKind::Unavailable`] if a service did not reply before the timeout expired.
+    /// - [`ErrorKind::Unavailable`] if the timeout expired without a member being found busy, for
+    ///   example because a service did not reply.
     /// - Any error from [`MultiLock::lock`].
     ///
     /// # Cancel safety
@@ -245,22 +246,16 @@ impl MultiLock {
                 return Ok(deliver(&order, acquired));
             };
 
-            let busy = || next.mutex.key().busy_error(operation).with_member(next.label);
-            let Some(remaining) = deadline.remaining() else {
-                roll_back(acquired, timeout).await;
-                return Err(busy());
-            };
-
             let granted = tokio::select! {
                 biased;
-                granted = next.mutex.acquire_internal(operation, remaining) => granted,
+                granted = next.mutex.acquire_internal(operation, deadline.next_timeout()) => granted,
                 () = any_lost(acquired.iter().map(|(_, guard)| guard.held())) => continue,
             };
             match granted {
                 Ok(Some(guard)) => acquired.push((next.label.clone(), guard)),
                 Ok(None) => {
                     roll_back(acquired, timeout).await;
-                    return Err(busy());
+                    return Err(next.mutex.key().busy_error(operation).with_member(next.label));
                 }
                 Err(error) => {
                     roll_back(acquired, timeout).await;
