@@ -12,6 +12,7 @@ mod edge_cases;
 mod election;
 mod fixture;
 mod gated_semaphore;
+mod grant_evidence;
 mod holds;
 mod negative_controls;
 mod once_records;

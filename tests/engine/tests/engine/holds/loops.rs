@@ -169,6 +169,21 @@ async fn grace_period_expires_even_if_the_leader_loop_is_not_polled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_to_the_entry_does_not_restart_the_grace_period() {
+    let (_service, [coordinator, other]) = setup().await;
+    let election = coordinator.election("one").grace(secs(10));
+    let mut leading = Box::pin(election.lead(sleep(secs(1)), |_| pending()));
+    assert!(timeout(secs(6), &mut leading).await.is_err());
+    let held = election.held().unwrap();
+
+    assert_eq!(other.admin().ask_to_release(Recipe::Election, "one", "ops").await.unwrap(), 1);
+
+    let (reason, took) = timed(held.lost()).await;
+    assert_eq!(reason, LossReason::GracePassed);
+    assert_about(took, secs(5));
+}
+
+#[tokio::test(start_paused = true)]
 async fn force_release_frees_a_lock_whose_grace_period_expired() {
     let (_service, [coordinator]) = setup().await;
     let election = coordinator.election("one").grace(Duration::ZERO);

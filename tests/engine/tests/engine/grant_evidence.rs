@@ -1,0 +1,148 @@
+//! What a waiter does with a grant that the backend has yet to confirm, and with a misleading view.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::time::Duration;
+
+use leasehold::memory::MemoryService;
+use leasehold::{CancellationToken, Coordinator};
+use leasehold_core::backend::*;
+use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
+use tokio::time::{sleep, timeout};
+
+use crate::fixture::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_handoff_waits_for_the_backend_to_confirm_it() {
+    let (service, [holder]) = setup().await;
+    let guard = holder.mutex("one").lock().await.unwrap();
+    let script = Script::default();
+    let mutex = script.connect(&service).await.mutex("one");
+    let mut waiting = Box::pin(mutex.lock());
+    assert!(timeout(secs(1), &mut waiting).await.is_err());
+
+    guard.release().await.unwrap();
+    assert!(timeout(secs(1), &mut waiting).await.is_err(), "granted without a confirmation");
+
+    script.may_confirm.cancel();
+    timeout(TICK, waiting).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_semaphore_waiter_reloads_a_view_that_woke_it_for_nothing() {
+    let (service, [holder]) = setup().await;
+    let permit = holder.semaphore("one", 1).acquire().await.unwrap();
+    let script = Script::default();
+    script.may_confirm.cancel();
+    script.hides_holder.store(true, SeqCst);
+    let semaphore = script.connect(&service).await.semaphore("one", 1);
+
+    let mut waiting = Box::pin(semaphore.acquire());
+    assert!(timeout(millis(500), &mut waiting).await.is_err());
+    assert_eq!(script.misleading_views.load(SeqCst), 1);
+
+    permit.release().await.unwrap();
+    timeout(TICK, waiting).await.unwrap().unwrap();
+}
+
+/// Controls the queues of a coordinator.
+#[derive(Clone, Default)]
+struct Script {
+    /// Until this is cancelled, no grant is confirmed.
+    may_confirm: CancellationToken,
+    /// Removes the first entry from the observed view, until the view is reloaded.
+    hides_holder: Arc<AtomicBool>,
+    misleading_views: Arc<AtomicU32>,
+}
+
+impl Script {
+    async fn connect(&self, service: &MemoryService) -> Coordinator {
+        builder_for(HookedBackend::new(service.backend(), self.clone())).connect().await.unwrap()
+    }
+}
+
+impl BackendHooks for Script {
+    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(ScriptedQueue { inner: session.queue(path), script: self.clone() })
+    }
+}
+
+struct ScriptedQueue {
+    inner: Arc<dyn Queue>,
+    script: Script,
+}
+
+impl ScriptedQueue {
+    async fn contenders(&self) -> Result<Contenders, BackendError> {
+        let mut found = Contenders::default();
+        self.inner.view(QueueScope::Whole, &mut |contenders| found = contenders.clone()).await?;
+        Ok(found)
+    }
+}
+
+#[async_trait]
+impl Queue for ScriptedQueue {
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        Some(Box::pin(async {
+            self.script.may_confirm.cancelled().await;
+            self.contenders().await
+        }))
+    }
+
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        if !matches!(scope, QueueScope::Observed) || !self.script.hides_holder.load(SeqCst) {
+            return self.inner.view(scope, visit).await;
+        }
+
+        // Let time pass, so that a waiter that spins fails the test instead of hanging it.
+        sleep(millis(10)).await;
+        self.script.misleading_views.fetch_add(1, SeqCst);
+
+        let mut contenders = self.contenders().await?;
+        contenders.remove(contenders.first().unwrap().attempt);
+        visit(&contenders);
+        Ok(())
+    }
+
+    async fn reload(&self) {
+        self.script.hides_holder.store(false, SeqCst);
+        self.inner.reload().await;
+    }
+
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        self.inner.wait(scope, target).await
+    }
+
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        self.inner.enqueue(entry).await
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        self.inner.withdraw(attempt, status).await
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        self.inner.update_entry(change).await
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        self.inner.entry(attempt).await
+    }
+
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        self.inner.notified_entry(attempt)
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        self.inner.entries().await
+    }
+
+    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
+        self.inner.pending_expiry(mode)
+    }
+}
