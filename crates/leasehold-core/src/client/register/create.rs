@@ -23,8 +23,9 @@
 use bytes::Bytes;
 
 use crate::client::key_handle::KeyHandle;
-use crate::client::register::record::PLACEHOLDER;
-use crate::client::register::write::{Precondition, WriteOutcome, is_indeterminate};
+use crate::client::register::record::{PLACEHOLDER, RegisterRecord};
+use crate::client::register::refusal::AfterRefusal;
+use crate::client::register::write::{Precondition, WriteReply, is_indeterminate};
 use crate::client::requests::{RequestError, request_idempotent};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
@@ -77,14 +78,21 @@ impl KeyHandle {
         operation: &'static str,
         value: &[u8],
         held: Option<&Held>,
-    ) -> Result<WriteOutcome, Error> {
+    ) -> Result<WriteReply, Error> {
         while let Some(placeholder) = self.reserve(operation, held).await? {
-            let outcome = self.replace_placeholder(operation, placeholder, value, held).await?;
-            if outcome != WriteOutcome::VersionDiffers {
-                return Ok(outcome);
+            let write_id = match self.replace_placeholder(operation, placeholder, value, held).await? {
+                WriteReply::Refused(Some(write_id)) => write_id,
+                WriteReply::Refused(None) => continue,
+                written @ WriteReply::Written { .. } => return Ok(written),
+            };
+
+            match self.check_refusal(operation, write_id).await? {
+                AfterRefusal::Applied { version } => return Ok(WriteReply::Written { version }),
+                AfterRefusal::NotApplied(Some(RegisterRecord { value: None, .. })) => {}
+                AfterRefusal::NotApplied(_) => break,
             }
         }
-        Ok(WriteOutcome::VersionDiffers)
+        Ok(WriteReply::Refused(None))
     }
 
     /// Returns the version of a placeholder, or `None` if the register has a value.
@@ -130,7 +138,7 @@ impl KeyHandle {
         version: u64,
         value: &[u8],
         held: Option<&Held>,
-    ) -> Result<WriteOutcome, Error> {
+    ) -> Result<WriteReply, Error> {
         let outcome = self.write_value(operation, Precondition::Version(version), value, held).await;
 
         // During an outage, a deletion would only delay the error.

@@ -10,6 +10,7 @@
 //!   shutdown. It is never applied after the next holder's write.
 //! * A delayed guarded write is refused after a downgrade, and under a recreated entry.
 //! * An applied write is never reported as failed. A lost reply makes the outcome indeterminate.
+//! * A conditional write that reaches the service twice is applied once and reported as applied.
 //! * `changed` and `watch` deliver the newest value across network partitions, restarts and lost
 //!   sessions.
 //! * Invalid names and values cause typed errors and write nothing. Foreign data causes `Corrupt`.
@@ -21,6 +22,7 @@
 mod counter;
 mod guarded_writes;
 mod late_writes;
+mod repeated_writes;
 mod watching;
 mod writing;
 
@@ -37,6 +39,7 @@ table! {
     late_writes::a_delayed_write_is_rejected_after_a_downgrade
     late_writes::a_delayed_write_is_rejected_even_if_its_entry_is_recreated
     writing::a_write_with_a_lost_reply_is_indeterminate
+    repeated_writes::a_repeated_write_counts_once
     watching::watch_survives_disconnects_restarts_and_session_expiry
     writing::invalid_names_and_oversized_values_are_rejected
     writing::foreign_data_is_reported_as_corrupt
