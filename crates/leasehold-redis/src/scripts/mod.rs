@@ -8,6 +8,9 @@
 //!
 //! Derived session keys have the same hash tag as the declared keys.
 //!
+//! Numbers are formatted as floats (`%.0f`), because Lua's `%d` converts to a C `long`. On a 32-bit
+//! server, that is too small for a sequence number.
+//!
 //! Lua redefines every function on each call, so a script includes only the files it uses.
 
 use std::sync::LazyLock;

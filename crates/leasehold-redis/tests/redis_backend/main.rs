@@ -20,5 +20,6 @@ mod redis_py;
 mod registers;
 mod replicas;
 mod rotation;
+mod scripts;
 mod sentinel;
 mod tls;
