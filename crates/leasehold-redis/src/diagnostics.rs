@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use leasehold_core::backend::{ClockSkew, Finding, ServerReport, Severity};
 
+use crate::data_loss::{APPEND_ONLY_REMEDY, REPLICAS_REMEDY};
 use crate::server_settings::ServerSettings;
 
 /// Builds a server's report. `sent_at` and `received_at` are local times of the request.
@@ -39,8 +40,8 @@ pub(crate) fn server_report(
     }
 
     if !settings.append_only {
-        let what = "the server has no append-only file: a crash loses the locks and token counters written since the last snapshot";
-        find(Severity::Warning, what, "set appendonly yes and appendfsync always, or rely only on fencing");
+        let what = "the server has no append-only file: a crash loses the locks and completed jobs recorded since the last snapshot";
+        find(Severity::Warning, what, APPEND_ONLY_REMEDY);
     } else if !settings.is_durable() {
         match &settings.append_fsync {
             Some(how) => {
@@ -69,16 +70,12 @@ pub(crate) fn server_report(
         find(severity, &what, "bring its replicas back online, or lower the option");
     } else if settings.replicas > 0 && required_replicas == 0 {
         let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
-        find(
-            Severity::Warning,
-            what,
-            "add replicas=1 to the URL, and run two replicas, so that one is left after a failover",
-        );
+        find(Severity::Warning, what, REPLICAS_REMEDY);
     } else if settings.replicas == 0 && settings.primary && !settings.cluster {
         find(
             Severity::Note,
             "the server has no replica: no lock can be acquired while it is down",
-            "add replicas and sentinels",
+            "add two replicas and sentinels, and set replicas=1",
         );
     }
 

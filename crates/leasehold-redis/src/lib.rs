@@ -9,7 +9,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! **A failover, a clock jump or key eviction can leave two clients holding the same lock.**
+//! The server needs an append-only file, and if it has replicas, you must set
+//! [`RedisConfig::replicas`]. **Even then, a power failure, a clock jump or some failovers can
+//! leave two clients holding the same lock.**
 //!
 //! To share a lock with Python programs, use [`SingleKeyClient`]. It provides a separate kind of
 //! lock that is compatible with redis-py's `Lock`.
@@ -70,6 +72,7 @@
 mod backend;
 mod config;
 mod connection;
+mod data_loss;
 mod diagnostics;
 mod error;
 #[cfg(any(test, fuzzing))]

@@ -186,19 +186,26 @@ async fn warns_about_an_old_zookeeper_ensemble_and_asks_for_mntr() {
 }
 
 #[tokio::test]
-async fn warns_about_redis_without_append_only_file() {
+async fn diagnoses_redis_without_an_append_only_file() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = format!("redis://{}/doctor", server.endpoint());
     let (findings, status) = run_doctor(&url, &[]).await;
     assert_healthy(&findings, status, "primary");
     assert_eq!(count(&findings, "promises", "note", ""), 2, "{findings:?}");
     assert_eq!(count(&findings, "clock", "ok", "agrees"), 1, "{findings:?}");
-    for (kept, warnings) in [("yes", 0), ("no", 1)] {
-        assert_eq!(server.command(&["CONFIG", "SET", "appendonly", kept]).await.text(), "OK");
-        let (findings, status) = run_doctor(&url, &[]).await;
-        assert_eq!(status, Some(0), "{findings:?}");
-        assert_eq!(count(&findings, "server", "warning", "append-only"), warnings, "{findings:?}");
+    assert_eq!(count(&findings, "server", "warning", "append-only"), 0, "{findings:?}");
+
+    server.command(&["CONFIG", "SET", "appendonly", "no"]).await;
+    for (options, expected_status, problems) in [("", 64, 1), ("?accept_data_loss=true", 0, 0)] {
+        let (findings, status) = run_doctor(&format!("{url}{options}"), &[]).await;
+        assert_eq!(status, Some(expected_status), "{findings:?}");
+        assert_eq!(count(&findings, "server", "warning", "append-only"), 1, "{findings:?}");
+        assert_eq!(count(&findings, "reach", "problem", "append-only"), problems, "{findings:?}");
     }
+
+    // Read-only commands still work, and `who` finds the lock free.
+    assert_eq!(output(&url, &["ls"]).await.status.code(), Some(0));
+    assert_eq!(output(&url, &["who", "a"]).await.status.code(), Some(1));
 }
 
 #[tokio::test]

@@ -177,9 +177,9 @@ impl SingleKeyClientBuilder {
     ///   [`ErrorKind::PermissionDenied`] if TLS verification, authentication or authorisation
     ///   fails.
     /// * [`ErrorKind::Unsupported`] if the server is too old or is a cluster node.
-    /// * [`ErrorKind::InvalidConfig`] if the server may evict keys or the database doesn't exist.
-    ///   You also get this error if your configuration is invalid, specifies a cluster or has a
-    ///   zero timeout.
+    /// * [`ErrorKind::InvalidConfig`] if the server may evict keys or
+    ///   [lose data](RedisConfig::accept_data_loss), or the database doesn't exist. You also get
+    ///   this error if your configuration is invalid, specifies a cluster or has a zero timeout.
     /// * [`ErrorKind::DriverGone`] if leasehold's background thread cannot be started.
     ///
     /// # Cancel safety

@@ -22,8 +22,9 @@ const FAILOVER_TTL: Duration = Duration::from_secs(15);
 /// A TTL longer than a slot migration, which the tests deliberately hold up.
 const MIGRATION_TTL: Duration = Duration::from_secs(60);
 
+/// Returns a configuration that doesn't wait for Redis replicas.
 fn config(cluster: &RedisCluster) -> RedisConfig {
-    RedisConfig::cluster(cluster.endpoints())
+    RedisConfig::cluster(cluster.endpoints()).accept_data_loss(true)
 }
 
 async fn connect(cluster: &RedisCluster) -> Coordinator {
@@ -171,7 +172,8 @@ async fn failover_keeps_the_queue_order() {
 
     // The old primary returns as a Redis replica and redirects clients.
     primary.restart().await;
-    let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), FAILOVER_TTL).await;
+    let config = RedisConfig::cluster([primary.endpoint()]).accept_data_loss(true);
+    let late = coordinator_over(config, FAILOVER_TTL).await;
     assert!(soon(late.mutex("a").lock()).await.unwrap().fencing_token() > last);
     assert!(next.is_running());
 }

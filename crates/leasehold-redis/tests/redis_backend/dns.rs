@@ -63,8 +63,8 @@ async fn a_holder_follows_a_dns_change_away_from_a_frozen_primary() {
     let address = Arc::new(Mutex::new(primary.endpoint()));
     let record = address.clone();
     let resolver = Resolver::new(move |_| ready(Ok(vec![record.lock().unwrap().parse().unwrap()])));
-    let coordinator =
-        coordinator_over(RedisConfig::new(NAME).resolver(resolver), Duration::from_secs(20)).await;
+    let config = RedisConfig::new(NAME).resolver(resolver).accept_data_loss(true);
+    let coordinator = coordinator_over(config, Duration::from_secs(20)).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
     until(async || replica.command(&["HLEN", &key("entries")]).await.text() == "3").await;
     primary.pause();
@@ -94,7 +94,7 @@ async fn each_address_of_a_sentinel_hostname_gets_a_vote() {
     for primary in [&old, &new, &new] {
         sentinels.push(fake_sentinel(&primary.endpoint()).await);
     }
-    let config = RedisConfig::sentinel("m", [NAME]).resolver(resolving_to(sentinels));
+    let config = RedisConfig::sentinel("m", [NAME]).resolver(resolving_to(sentinels)).accept_data_loss(true);
     let _session = open_over(config, TTL).await;
     assert!(old.keys("*").await.is_empty() && !new.keys("*").await.is_empty());
 }
@@ -105,7 +105,8 @@ async fn an_advertised_hostname_may_have_several_addresses() {
     let primary = server().await;
     frozen.pause();
     let resolver = resolving_to([frozen.endpoint(), primary.endpoint()]);
-    let config = RedisConfig::sentinel("m", [fake_sentinel(NAME).await]).resolver(resolver);
+    let config =
+        RedisConfig::sentinel("m", [fake_sentinel(NAME).await]).resolver(resolver).accept_data_loss(true);
     hand_over(&coordinator_over(config, LONG_TTL).await).await;
 }
 

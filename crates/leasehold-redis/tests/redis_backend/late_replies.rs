@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_core::{Coordinator, Error, LossReason, MutexGuard, OptionalExt};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_fixtures::{spawn_lock, until};
+use leasehold_redis::RedisConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -51,6 +52,11 @@ impl Servers {
         servers
     }
 
+    /// Connects a coordinator that doesn't wait for the Redis replica.
+    async fn connect(&self) -> Coordinator {
+        coordinator_over(RedisConfig::new(&self.address).accept_data_loss(true), TTL).await
+    }
+
     async fn wait_for_replication(&self) {
         let count = self.old.command(&["INCR", "replicated"]).await.text();
         until(async || self.new.command(&["GET", "replicated"]).await.text() == count).await;
@@ -58,7 +64,7 @@ impl Servers {
 
     /// Connects a coordinator that has a cached state of the mutex `a`, from an earlier hold.
     async fn former_holder(&self) -> Coordinator {
-        let coordinator = new_coordinator(&self.address, TTL).await;
+        let coordinator = self.connect().await;
         let guard = coordinator.mutex("a").lock().await.unwrap();
         // A short hold starts no watch.
         sleep(Duration::from_millis(300)).await;
@@ -85,7 +91,7 @@ impl Servers {
 #[tokio::test]
 async fn a_lock_granted_only_by_the_old_primary_is_reported_lost() {
     let servers = Servers::start().await;
-    let rival = new_coordinator(&servers.address, TTL).await;
+    let rival = servers.connect().await;
     let coordinator = servers.former_holder().await;
     let session = session_of(&coordinator);
     let guard = soon(servers.lock_during_a_failover(&coordinator).await).await.unwrap().unwrap();
@@ -99,7 +105,7 @@ async fn a_lock_granted_only_by_the_old_primary_is_reported_lost() {
 #[tokio::test]
 async fn a_waiter_enqueued_on_the_old_primary_still_gets_the_lock() {
     let servers = Servers::start().await;
-    let rival = new_coordinator(&servers.address, TTL).await;
+    let rival = servers.connect().await;
     let coordinator = servers.former_holder().await;
     let session = session_of(&coordinator);
     let guard = rival.mutex("a").lock().await.unwrap();

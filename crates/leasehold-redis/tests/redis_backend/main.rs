@@ -8,6 +8,7 @@ mod cleanup;
 mod clock_jumps;
 mod cluster;
 mod costs;
+mod data_loss;
 mod dns;
 mod fairness;
 mod faults;

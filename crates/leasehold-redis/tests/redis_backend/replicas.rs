@@ -247,7 +247,7 @@ async fn an_unconfirmed_write_is_never_reported_as_done() {
 async fn an_unconfirmed_deletion_is_never_reported_as_done() {
     let pair = Pair::start().await;
     let session = open_over(RedisConfig::new(pair.primary.endpoint()).replicas(1), LONG_TTL).await;
-    let plain = open(&pair.primary.endpoint(), LONG_TTL).await;
+    let plain = open_over(RedisConfig::new(pair.primary.endpoint()).accept_data_loss(true), LONG_TTL).await;
     let confirmed = written(plain.write(&register("a"), write("v")).await);
     let unconfirmed = written(plain.write(&register("r"), write("v")).await);
 
@@ -453,7 +453,7 @@ async fn an_invalid_replica_count_is_rejected() {
 async fn the_server_report_compares_required_and_connected_replicas() {
     let pair = Pair::start().await;
     for (options, expected) in [
-        ("replicas=0", Some(Severity::Warning)),
+        ("accept_data_loss=true", Some(Severity::Warning)),
         ("replicas=1", None),
         ("replicas=2", Some(Severity::Problem)),
     ] {

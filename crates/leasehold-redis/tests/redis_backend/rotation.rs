@@ -48,7 +48,7 @@ async fn the_sentinel_password_is_reloaded_on_reconnect() {
     let sentinel: Server<Sentinel> = Server::start(options).await;
     let file = sentinel.dir().join("password");
     let url = format!(
-        "redis+sentinel://{}/m?ttl=10m&sentinel_password_file={}",
+        "redis+sentinel://{}/m?ttl=10m&accept_data_loss=true&sentinel_password_file={}",
         sentinel.endpoint(),
         file.display()
     );

@@ -20,8 +20,14 @@ use crate::fixture::*;
 /// A TTL longer than a failover in these tests.
 const FAILOVER_TTL: Duration = Duration::from_secs(15);
 
+/// Returns a configuration that doesn't wait for Redis replicas.
 fn config(sentinels: &RedisSentinels) -> RedisConfig {
-    RedisConfig::sentinel(RedisSentinels::NAME, sentinels.endpoints())
+    RedisConfig::sentinel(RedisSentinels::NAME, sentinels.endpoints()).accept_data_loss(true)
+}
+
+fn url(sentinels: &RedisSentinels, options: &str) -> String {
+    let hosts = sentinels.endpoints().join(",");
+    format!("redis+sentinel://{hosts}/{}?accept_data_loss=true&{options}", RedisSentinels::NAME)
 }
 
 async fn connect(sentinels: &RedisSentinels) -> Coordinator {
@@ -57,8 +63,7 @@ async fn fail_over<'a>(sentinels: &'a RedisSentinels, primary: &RedisServer) -> 
 async fn a_lossless_failover_preserves_the_holder_and_queue_order() {
     const WAITERS: usize = 4;
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let url =
-        format!("redis+sentinel://{}/{}?ttl=15s", sentinels.endpoints().join(","), RedisSentinels::NAME);
+    let url = url(&sentinels, "ttl=15s");
     let guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
     let observer = open_over(config(&sentinels), FAILOVER_TTL).await;
     let waiters =
@@ -216,8 +221,7 @@ async fn bumping_the_epoch_restores_token_order_after_a_lossy_failover() {
     assert!(fallen.fencing_token() < guard.fencing_token(), "the token decreases, as documented");
     fallen.release().await.unwrap();
 
-    let url =
-        format!("redis+sentinel://{}/{}?epoch=1", sentinels.endpoints().join(","), RedisSentinels::NAME);
+    let url = url(&sentinels, "epoch=1");
     let raised = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
     assert!(raised.fencing_token() > guard.fencing_token());
 }
@@ -303,10 +307,10 @@ async fn a_replica_advertised_as_the_primary_is_rejected() {
     // The error is transient, because a Redis replica may be promoted.
     let error = assert_fails(opened, BackendErrorKind::Unavailable, "a replica");
     assert!(error.to_string().contains(&replica.endpoint()), "{error}");
-    let right = RedisConfig::sentinel("m", [fake_sentinel(&endpoint).await]);
+    let right = RedisConfig::sentinel("m", [fake_sentinel(&endpoint).await]).accept_data_loss(true);
     try_open(right).await.unwrap().close().await;
     let reached = Proxy::start(&endpoint).await;
-    let behind = RedisConfig::sentinel("m", [fake_sentinel("10.9.8.7:6379").await]);
+    let behind = RedisConfig::sentinel("m", [fake_sentinel("10.9.8.7:6379").await]).accept_data_loss(true);
     try_open(behind.map_address("10.9.8.7:6379", reached.endpoint())).await.unwrap().close().await;
     assert!(reached.connections() > 0);
 }
@@ -317,7 +321,7 @@ async fn unresponsive_or_unreachable_sentinels_are_skipped() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_endpoint = silent.local_addr().unwrap().to_string();
     let sentinels = [silent_endpoint.clone(), "127.0.0.1:1".into(), fake_sentinel(&primary.endpoint()).await];
-    try_open(RedisConfig::sentinel("m", sentinels)).await.unwrap().close().await;
+    try_open(RedisConfig::sentinel("m", sentinels).accept_data_loss(true)).await.unwrap().close().await;
     let opened = try_open(RedisConfig::sentinel("m", ["127.0.0.1:1", &silent_endpoint])).await;
     assert_fails(opened, BackendErrorKind::Unavailable, "127.0.0.1:1");
 }
@@ -331,7 +335,7 @@ async fn a_wrong_sentinel_password_or_master_name_is_reported() {
         .config_line(format!("sentinel monitor mymaster {host} {port} 1"))
         .config_line("requirepass pass");
     let sentinel: Server<Sentinel> = Server::start(options).await;
-    let config = |name: &str| RedisConfig::sentinel(name, [sentinel.endpoint()]);
+    let config = |name: &str| RedisConfig::sentinel(name, [sentinel.endpoint()]).accept_data_loss(true);
 
     for wrong in [config("mymaster"), config("mymaster").sentinel_password("hunter2")] {
         let opened = try_open(wrong).await;
@@ -345,7 +349,8 @@ async fn a_wrong_sentinel_password_or_master_name_is_reported() {
     try_open(config("mymaster").sentinel_password("pass")).await.unwrap().close().await;
     try_open(config("mymaster").sentinel_user("default", "pass")).await.unwrap().close().await;
 
-    let url = format!("redis+sentinel://{}/mymaster/team/prod?sentinel_password=pass", sentinel.endpoint());
+    let options = "sentinel_password=pass&accept_data_loss=true";
+    let url = format!("redis+sentinel://{}/mymaster/team/prod?{options}", sentinel.endpoint());
     let coordinator = leasehold::connect(&url).await.unwrap();
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     assert!(primary.keys("{team/prod}:*").await.iter().any(|key| key.ends_with(":seq")));
@@ -399,7 +404,8 @@ async fn replica_hostnames_are_resolved_ahead_of_a_failover() {
         let _ = asked.send(host.port().to_string());
         async move { Ok(vec![([127, 0, 0, 1], host.port()).into()]) }
     });
-    let config = RedisConfig::sentinel("main", [sentinel.endpoint()]).resolver(resolver);
+    let config =
+        RedisConfig::sentinel("main", [sentinel.endpoint()]).resolver(resolver).accept_data_loss(true);
     let _coordinator = coordinator_over(config, FAILOVER_TTL).await;
     soon(async { while ports.recv().await.unwrap() != port_of(&replica) {} }).await;
 }

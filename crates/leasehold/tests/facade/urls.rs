@@ -48,6 +48,7 @@ fn redis_refuses_invalid_urls_and_hides_passwords() {
         "redis://a:0",
         "redis://a?tls=on",
         "redis://a?accept_eviction=perhaps",
+        "redis://a?accept_data_loss=perhaps",
         "redis://:@a",
         "redis+sentinel://a",
         "redis+sentinel:///mymaster",
