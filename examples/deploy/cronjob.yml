@@ -17,7 +17,8 @@ spec:
             - name: job
               image: your-image:1
               # Without --wait, an outage would fail each pod within seconds and use up the retries.
-              command: [leasehold, once, nightly, --occurrence, "$(JOB)", --wait, 6h, --, /app/job]
+              # Without --retention, the record of every run would be kept forever.
+              command: [leasehold, once, nightly, --occurrence, "$(JOB)", --wait, 6h, --retention, 30d, --, /app/job]
               env:
                 - name: LEASEHOLD_URL
                   valueFrom: { secretKeyRef: { name: coordination, key: url } }

@@ -49,10 +49,11 @@ pub const MIGRATION: &str = "migrate/v2 100%";
 /// The migration's result.
 pub const MIGRATION_RESULT: &[u8] = b"\xff\0\nat=1&took=2";
 
-/// A job with two completed occurrences and no retention period. Each result is the name of its
-/// occurrence. The job also has a pointer to the later record.
+/// A job with two completed occurrences. Each result is the name of its occurrence. In the 0.4.0
+/// samples, the job also has a pointer to the later record.
 pub const BILLING: &str = "billing/eu%2F";
-/// The earlier occurrence, which was given an expiry of seven days when the later one completed.
+/// The earlier occurrence, which is retained for seven days. In the 0.4.0 samples, they count from
+/// the completion of the later one.
 pub const EARLIER_BILL: &str = "2025/05 ü";
 /// The later occurrence, which never expires.
 pub const LATER_BILL: &str = "2025/06 ü";

@@ -12,9 +12,6 @@ use crate::output;
 /// Deletes a single record written by leasehold once, even if it is damaged, so that the next
 /// caller runs the job. The exit status is 1 if there is no record, and 75 if the occurrence is
 /// running.
-///
-/// When you rerun an earlier occurrence, pass --retention to leasehold once. Otherwise, the current
-/// occurrence's record will expire after 7 days.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job

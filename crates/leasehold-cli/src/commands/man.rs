@@ -24,9 +24,9 @@ export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod
 leasehold run nightly --wait 30s -- ./backup.sh
 leasehold cron report --schedule '30 2 * * *' --zone UTC -- ./report.sh
 leasehold schedule ls
-leasehold once import --occurrence \"$(date +%F)\" -- ./import.sh
-leasehold history import --within 26h
-leasehold forget import --occurrence 2026-01-31
+leasehold once etl --occurrence \"$(date +%F)\" --retention 90d -- ./etl.sh
+leasehold history etl --within 26h
+leasehold forget etl --occurrence 2026-01-31
 leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh

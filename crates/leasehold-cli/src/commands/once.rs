@@ -51,12 +51,12 @@ pub(crate) struct Arguments {
     /// The name of the job
     name: String,
     /// The occurrence to run, such as the date in cron's time zone. It must be the same on all
-    /// machines. Without an occurrence, a completed job never runs again
+    /// machines. Without an occurrence, the job as a whole runs only once
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
-    /// How long to remember a completed occurrence. By default, it is kept until 7d after the job
-    /// next completes. Set this for backfills and for occurrences that run concurrently
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
+    /// How long to remember that the job has completed, after which it can run again. The default
+    /// is forever, so set this for a recurring job to stop its records from piling up
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     retention: Option<Duration>,
     /// How long to wait for another runner or an unreachable service. By default, leasehold waits
     /// indefinitely for another runner. The first attempt always gets the full request timeout

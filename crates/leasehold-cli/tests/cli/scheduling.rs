@@ -40,10 +40,11 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_forgets_an_occurrence_after_the_retention_period() {
+async fn once_forgets_a_completion_after_the_retention_period() {
     let (_server, url) = &start_redis().await;
     for _ in 0..2 {
         check(url, "once a --retention 0s --occurrence 1", 0, "ran").await;
+        check(url, "once a --retention 0s", 0, "ran").await;
     }
 }
 

@@ -43,7 +43,6 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         (UNREACHABLE_URL, &["once", "a", "echo"], "leasehold once NAME -- echo"),
         (UNREACHABLE_URL, &["cron", "a", "echo"], "leasehold cron NAME -- echo"),
         (UNREACHABLE_URL, &["once", "a", "--occurrence", "--", "true"], "value is required"),
-        (UNREACHABLE_URL, &["once", "a", "--retention", "1d", "--", "true"], "--occurrence"),
         (UNREACHABLE_URL, &["elect", "a"], "--value"),
         (UNREACHABLE_URL, &["who", "a", "--recipe", "mutx"], "'mutex'"),
         (UNREACHABLE_URL, &["force-release", "a"], "--yes"),

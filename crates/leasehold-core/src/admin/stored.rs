@@ -98,7 +98,7 @@ impl Admin {
         let paths = key.list_registers("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(KeyPath::name).collect();
         if stored == Stored::Record {
-            // A name without a slash is the pointer to a job's latest record.
+            // A name without a slash is not a record; see `KeyKind::Once`.
             names.retain(|name| name.contains('/'));
         }
         names.sort_unstable();

@@ -117,8 +117,8 @@ pub enum KeyKind {
     DoubleBarrierRound,
     /// Countdown latch registers.
     Latch,
-    /// `Once` records: one register per completed occurrence, plus one per job that points to the
-    /// job's latest non-expiring record.
+    /// `Once` records: one register per completed occurrence. A register whose name has no slash is
+    /// not a record, but a pointer that version 0.4 kept for each job.
     Once,
     /// Queues of processes contending to run a `Once` job.
     OnceRun,

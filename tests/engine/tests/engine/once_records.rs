@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::admin::Stored;
 use leasehold::config::HolderInfo;
-use leasehold::memory::{Call, Fault, MemoryService, Operation};
+use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::once::Completion;
 use leasehold::{Coordinator, ErrorKind, Once};
 use leasehold_core::backend::{Clock, LockBackend};
@@ -38,8 +38,9 @@ async fn hourly_job_with_large_results_uses_bounded_storage() {
     let service = MemoryService::with_tokio_time();
     let result = r#"{"id":12345,"state":"ok","path":"/a/b"},"#.repeat(100);
     for hour in 0..4 * 168 {
-        let done =
-            complete(&connect(&service).await.once("report").occurrence(hour.to_string()), &result).await;
+        let job = connect(&service).await.once("report").retention(DAY * 7);
+        let done = complete(&job.occurrence(hour.to_string()), &result).await;
+        drop(job);
         assert!(done.ran_here() && done.result() == &result);
         sleep(HOUR).await;
     }
@@ -64,36 +65,10 @@ async fn monthly_job_is_not_rerun_despite_daily_jobs_and_backfills() {
         assert_eq!(ran("billing", day / 30).await, day % 30 == 0, "day {day}");
         assert!(!ran("billing", day.saturating_sub(6) / 30).await, "a late caller on day {day}");
         assert!(ran("report", day).await);
-        ran_in_new_process(&service, |coordinator| {
-            coordinator.once("billing").occurrence("old").retention(DAY)
-        })
-        .await;
+        assert_eq!(ran("billing", 1000 + day / 10).await, day % 10 == 0, "a backfill on day {day}");
         sleep(DAY).await;
     }
-    assert_eq!(connect(&service).await.once("billing").history().await.unwrap().len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn concurrent_occurrences_leave_exactly_one_non_expiring_record() {
-    let (service, [coordinator]) = setup().await;
-    let delays = SeededRng::new(1);
-    service.on_call(move |_| Fault::Delay(delays.millis(20)));
-    let jobs: Vec<_> = (0..50).map(|number| coordinator.once("a/b").occurrence(number.to_string())).collect();
-    join_all(jobs.iter().map(|job| complete(job, ""))).await;
-    let records = join_all(jobs.iter().map(async |job| job.completion().await.unwrap().unwrap())).await;
-    assert_eq!(records.iter().filter(|record| record.expires_at().is_none()).count(), 1);
-    join_all(jobs.iter().map(Once::delete)).await;
-    assert_eq!(service.registers().len(), 1, "only the times remain");
-}
-
-#[tokio::test(start_paused = true)]
-async fn delete_succeeds_despite_a_concurrent_expiry_update() {
-    let (service, [coordinator]) = setup().await;
-    let [first, second] = ["1", "2"].map(|name| coordinator.once("billing").occurrence(name));
-    complete(&first, "").await;
-    inject(&service, Operation::Delete, Fault::Delay(millis(100)));
-    assert!(tokio::join!(first.delete(), complete(&second, "")).0.unwrap());
-    assert_eq!(first.completion().await.unwrap(), None);
+    assert_eq!(connect(&service).await.once("billing").history().await.unwrap().len(), 4 + 12);
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,9 +106,8 @@ async fn requests_per_run_do_not_grow_with_the_record_count() {
     for minute in few_or_all(0..400, 0..2000) {
         calls.store(0, Ordering::SeqCst);
         complete(&coordinator.once("sync").occurrence(minute.to_string()), "").await;
-        // Two reads, the lock and the write; the pointer and the previous record; then the times,
-        // two listings and the sample.
-        assert!(calls.load(Ordering::SeqCst) <= 5 + 4 + 3 + 8, "run {minute}: {calls:?} calls");
+        // Two reads, the lock and the write; then the times, two listings and the sample.
+        assert!(calls.load(Ordering::SeqCst) <= 5 + 3 + 8, "run {minute}: {calls:?} calls");
     }
 }
 
@@ -144,8 +118,7 @@ async fn uniquely_named_jobs_leave_a_bounded_number_of_records() {
     service.on_call(|_| Fault::Delay(millis(1)));
     for batch in 0..30 {
         let orders = (0..100).zip(coordinators.iter().cycle()).map(async |(id, coordinator)| {
-            complete(&coordinator.once(format!("order-{batch}-{id}")).occurrence("x").retention(secs(1)), "")
-                .await
+            complete(&coordinator.once(format!("order-{batch}-{id}")).retention(secs(1)), "").await
         });
         join_all(orders).await;
         sleep(secs(2)).await;
@@ -318,42 +291,6 @@ async fn cleanup_does_not_delete_a_record_that_replaced_the_expired_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn starting_the_retention_period_does_not_resurrect_a_deleted_record() {
-    let (service, [runner, operator]) = setup().await;
-    let job = runner.once("billing");
-    complete(&job.occurrence("may"), "").await;
-
-    let writes_may = |call: &Call| {
-        call.operation == Operation::Write
-            && call.path.as_ref().is_some_and(|path| path.name().ends_with("/may"))
-    };
-    let writes = inject_at(&service, writes_may, |_| Fault::Delay(secs(1)));
-    let june = job.occurrence("june");
-    tokio::join!(complete(&june, ""), async {
-        sleep(millis(500)).await;
-        assert_eq!(writes.load(Ordering::SeqCst), 1, "the expiry is in flight");
-        assert!(operator.once("billing").occurrence("may").delete().await.unwrap());
-    });
-
-    assert!(job.occurrence("may").completion().await.unwrap().is_none());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_repeated_occurrence_does_not_start_its_own_retention_period() {
-    let (service, [coordinator]) = setup().await;
-    let may = coordinator.once("billing").occurrence("may");
-    complete(&may, "first").await;
-
-    // Only the record is deleted, so the job's pointer still refers to it.
-    let registers = service.registers();
-    let (path, stored) = registers.iter().find(|(path, _)| path.name().ends_with("/may")).unwrap();
-    raw_session(&service.backend(), TTL).await.delete(path, stored.version).await.unwrap();
-    assert!(complete(&may, "second").await.ran_here());
-
-    assert_eq!(may.completion().await.unwrap().unwrap().expires_at(), None);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_slow_deletion_does_not_delete_the_next_record() {
     let (service, [operator, runner]) = setup().await;
     let job = runner.once("billing");
@@ -370,23 +307,6 @@ async fn a_slow_deletion_does_not_delete_the_next_record() {
 
     deleted.unwrap();
     assert!(!complete(&job, "third").await.ran_here());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_clock_does_not_shorten_the_retention_of_the_previous_record() {
-    let (service, [runner]) = setup().await;
-    let slow = service.backend();
-    let slow_runner = builder_for(slow.clone()).connect().await.unwrap();
-
-    let start = service.wall_time();
-    service.set_wall_time(start + 2 * Once::DEFAULT_RETENTION);
-    slow.set_wall_time(start);
-    let may = runner.once("billing").occurrence("may");
-    complete(&may, "first").await;
-
-    complete(&slow_runner.once("billing").occurrence("june"), "").await;
-
-    assert!(!complete(&may, "second").await.ran_here());
 }
 
 /// The runner would otherwise repeat its write, and undo the deletion.

@@ -78,9 +78,9 @@ async fn complete_jobs(coordinator: &Coordinator) {
     };
 
     complete(coordinator.once(MIGRATION), MIGRATION_RESULT).await;
-    for occurrence in [EARLIER_BILL, LATER_BILL] {
-        complete(coordinator.once(BILLING).occurrence(occurrence), occurrence.as_bytes()).await;
-    }
+    let billing = coordinator.once(BILLING);
+    complete(billing.occurrence(EARLIER_BILL).retention(7 * DAY), EARLIER_BILL.as_bytes()).await;
+    complete(billing.occurrence(LATER_BILL), LATER_BILL.as_bytes()).await;
     for (occurrence, retention) in [(KEPT_EXPORT, 30 * DAY), (EXPIRED_EXPORT, HOUR)] {
         complete(coordinator.once(EXPORT).occurrence(occurrence).retention(retention), b"").await;
     }

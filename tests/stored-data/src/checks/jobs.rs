@@ -54,11 +54,16 @@ pub(super) async fn records_match(coordinator: &Coordinator) {
 /// Leaves the client's clock far in the future.
 pub(super) async fn records_expire_on_time(client: &Client) {
     let [migration, earlier, later, export] = completed_jobs(&client.coordinator).map(|(job, _)| job);
-    let superseded_at = completion(&later).await.completed_at();
+    let earlier_at = completion(&earlier).await.completed_at();
+    let later_at = completion(&later).await.completed_at();
     let exported_at = completion(&export).await.completed_at();
 
-    for (job, expiry) in [(earlier, superseded_at + 7 * DAY), (export, exported_at + 30 * DAY)] {
-        assert_eq!(completion(&job).await.expires_at(), Some(expiry), "{job:?}");
+    let earlier_expiry = completion(&earlier).await.expires_at().expect("the earlier bill expires");
+    assert!([earlier_at, later_at].contains(&(earlier_expiry - 7 * DAY)), "{earlier_expiry:?}");
+    let export_expiry = exported_at + 30 * DAY;
+    assert_eq!(completion(&export).await.expires_at(), Some(export_expiry));
+
+    for (job, expiry) in [(earlier, earlier_expiry), (export, export_expiry)] {
         client.wall_clock.set(expiry + HOUR);
         assert_eq!(job.completion().await.unwrap(), None, "{job:?}");
     }
@@ -80,15 +85,16 @@ pub(super) async fn completed_jobs_do_not_run_again(coordinator: &Coordinator) {
 
 pub(super) async fn new_expired_and_deleted_occurrences_run(coordinator: &Coordinator) {
     let billing = coordinator.once(BILLING);
+    let earlier = completion(&billing.occurrence(EARLIER_BILL)).await;
+    let later = completion(&billing.occurrence(LATER_BILL)).await;
 
+    // This comes first, because any completion may remove the job's pointer.
+    assert!(run(&billing.occurrence("next")).await.ran_here());
     assert!(run(&coordinator.once(EXPORT).occurrence(EXPIRED_EXPORT)).await.ran_here());
-    let next = run(&billing.occurrence("next")).await;
-    assert!(next.ran_here());
-    assert_eq!(history(billing.clone()).await, [EARLIER_BILL, LATER_BILL, "next"]);
 
-    let superseded = completion(&billing.occurrence(LATER_BILL)).await;
-    let expiry = next.completed_at() + 7 * DAY;
-    assert_eq!(superseded.expires_at(), Some(expiry), "the job's pointer leads to its latest record");
+    assert_eq!(history(billing.clone()).await, [EARLIER_BILL, LATER_BILL, "next"]);
+    assert_eq!(completion(&billing.occurrence(EARLIER_BILL)).await, earlier, "the record keeps its expiry");
+    assert_eq!(completion(&billing.occurrence(LATER_BILL)).await, later, "the job's pointer has no effect");
 
     assert!(billing.occurrence(LATER_BILL).delete().await.unwrap());
     assert_eq!(history(billing.clone()).await, [EARLIER_BILL, "next"]);

@@ -18,11 +18,13 @@
 //!    later sample.
 //! 6. A full service rejects new records, so no job would ever complete and take a sample. For that
 //!    reason, a runner also sweeps the records whenever its own write is taking a long time.
+//! 7. A sample may include one of the [pointers](KeyKind::Once) that version 0.4 stored. Nothing
+//!    reads or lists them, so they are deleted like expired records.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::{join, join_all, try_join};
+use futures_util::future::{join_all, try_join};
 
 use super::Once;
 use super::recent_times::RecentTimes;
@@ -37,8 +39,8 @@ const SAMPLE_SIZE: usize = 8;
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Once {
-    /// Replaces the job's latest record, and deletes the expired records in a sample.
-    pub(super) async fn clean_up(&self, operation: &'static str, own: &Record) -> Result<(), Error> {
+    /// Deletes the expired records in a sample.
+    pub(super) async fn clean_up(&self, operation: &'static str) -> Result<(), Error> {
         let removal = async {
             let (sample, times) = try_join(self.sample(operation), self.recent_times(operation)).await?;
             let removals = sample.iter().map(|path| self.remove_if_expired(operation, path, &times));
@@ -49,7 +51,7 @@ impl Once {
         tokio::select! {
             biased;
             () = engine.draining.cancelled() => Ok(()),
-            (replaced, removed) = join(self.replace_latest(operation, own), removal) => replaced.and(removed),
+            removed = removal => removed,
             () = self.key.sleep(engine.request_timeout) => {
                 Err(self.key.error(ErrorKind::Unavailable, operation, "the service did not answer in time"))
             }
@@ -127,8 +129,9 @@ impl Once {
         let Some(stored) = self.key.read_register_unconfirmed(operation, path).await? else { return Ok(()) };
 
         let (host, now) = self.local_time();
-        let Some(record) = Record::decode(&stored.value) else { return Ok(()) };
-        if record.is_expired(times.trusted(host, now, &record.host)) {
+        let is_expired = |record: Record| record.is_expired(times.trusted(host, now, &record.host));
+        let is_pointer = !path.name().contains('/');
+        if is_pointer || Record::decode(&stored.value).is_some_and(is_expired) {
             self.key.delete_register(operation, path, stored.version).await?;
         }
         Ok(())

@@ -7,8 +7,7 @@
 //!    precedence.
 //! 2. `delete` reads the record, checks the run lock and deletes by version. By that point, the
 //!    runner that wrote the record no longer has an entry and cannot write it again. A new record
-//!    would have a different version, which makes the deletion safe to retry. Setting an expiry
-//!    also changes the version, but a second read recognises that record by its attempt.
+//!    would have a different version, which makes the deletion safe to retry.
 //! 3. `delete` does not take the run lock, because other callers would mistake it for a runner.
 //! 4. Dropping a future leaves nothing behind, except perhaps a deletion in flight.
 
@@ -24,7 +23,6 @@ use crate::client::requests::request_idempotent;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::recipe::Recipe;
-use crate::contract::session::DeleteOutcome;
 use crate::error::{Error, ErrorKind};
 
 const HISTORY: &str = "history";
@@ -119,9 +117,7 @@ impl Once {
     /// Returns `false` if there was no record. Damaged and expired records are deleted too.
     ///
     /// If this handle doesn't refer to a specific occurrence, only the job's own record is deleted,
-    /// and the records of its occurrences are kept. When you rerun an earlier occurrence, set a
-    /// [retention period](Once::retention). Otherwise, the rerun becomes the job's most recent
-    /// completion, which causes the current occurrence's record to expire 7 days later.
+    /// and the records of its occurrences are kept.
     ///
     /// # Errors
     /// - [`ErrorKind::InUse`] if the occurrence is running.
@@ -154,30 +150,11 @@ impl Once {
         }
 
         let Some(stored) = stored else { return Ok(false) };
-        if self.occurrence.is_some() {
-            self.delete_pointer(OPERATION).await?;
-        }
-
         let engine = self.key.coordinator().engine().clone();
-        let attempt_of = |value: &_| Record::decode(value).map(|record| record.attempt);
         let version = stored.version;
-        let attempt = attempt_of(&stored.value);
         let deletion = async move {
             let path = &path;
-            request_idempotent(&engine, |live| async move {
-                let outcome = live.session.delete(path, version).await?;
-                if outcome != DeleteOutcome::VersionDiffers {
-                    return Ok(());
-                }
-
-                // This may be the same record with a new expiry.
-                let Some(current) = live.session.read(path).await? else { return Ok(()) };
-                if attempt_of(&current.value) == attempt {
-                    live.session.delete(path, current.version).await?;
-                }
-                Ok(())
-            })
-            .await
+            request_idempotent(&engine, |live| async move { live.session.delete(path, version).await }).await
         };
 
         self.key.run_to_completion(OPERATION, deletion).await?;

@@ -47,8 +47,6 @@ impl Completion {
 
     /// Returns the time at which the record's [retention period](crate::Once::retention) ends, or
     /// `None` if it has no expiry.
-    ///
-    /// By default, a job's most recent record has no expiry time until the job completes again.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.record.expires_at
     }

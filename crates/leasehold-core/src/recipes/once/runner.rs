@@ -43,8 +43,8 @@ impl Once {
         let outcome = self.run_and_record(operation, &held, work).await;
         let _ = guard.release().await;
 
-        if let Ok(Ok(Completion { record, ran_here: true })) = &outcome {
-            let cleaned = self.clean_up(operation, record).await;
+        if let Ok(Ok(Completion { ran_here: true, .. })) = &outcome {
+            let cleaned = self.clean_up(operation).await;
             if let Err(error) = cleaned {
                 held.state().reporter().cleanup_failed(&error);
             }
@@ -89,11 +89,8 @@ impl Once {
 
         let clock = &engine.options.clock;
         let now = clock.wall_time();
-        let expires_at = match self.retention {
-            // If the retention period overflows the clock, the record never expires.
-            Some(retention) if self.occurrence.is_some() => now.checked_add(retention).and_then(stored_time),
-            _ => None,
-        };
+        // If the retention period overflows the clock, the record never expires.
+        let expires_at = self.retention.and_then(|retention| stored_time(now.checked_add(retention)?));
         let record = Record {
             completed_at: stored_time(now).unwrap_or(now),
             duration: whole_millis(clock.now().saturating_since(begun)).unwrap_or_default(),

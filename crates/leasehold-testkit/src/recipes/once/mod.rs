@@ -5,7 +5,8 @@
 //! * Only one of many callers runs the work, and all callers get the result.
 //! * A fast job does not run again on a coordinator whose clock is behind.
 //! * Occurrences of a name do not block or overwrite each other.
-//! * Each record has its own expiry. Completing any job removes expired records.
+//! * A record only expires if it was written with a retention period. Completing any job removes
+//!   expired records.
 //! * Records can be listed and deleted. A damaged record affects only its occurrence.
 //! * `try_run` does not wait.
 //! * The work runs at least once: the next waiter takes over after a failure, crash or
@@ -31,7 +32,10 @@ table! {
     running::a_late_caller_gets_the_recorded_result
     occurrences::occurrences_do_not_block_each_other
     occurrences::concurrently_completed_occurrences_are_all_recorded
+    records::a_record_without_a_retention_period_never_expires [109]
+    records::a_retention_period_applies_with_or_without_an_occurrence [109]
     records::completing_a_job_prunes_expired_records_from_other_jobs
+    records::a_pointer_from_version_0_4_is_ignored_and_removed
     records::the_history_shows_completed_and_running_occurrences
     records::a_deleted_occurrence_runs_again
     records::a_corrupt_record_affects_only_its_own_occurrence

@@ -1,17 +1,27 @@
 //! Cases for expiring, listing and deleting records.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use leasehold_core::admin::Stored;
-use leasehold_core::backend::KeyKind;
+use leasehold_core::backend::{Clock, KeyKind, WallClock};
 use leasehold_core::config::HolderInfo;
 use leasehold_core::once::OccurrenceState;
-use leasehold_core::{ErrorKind, Once};
+use leasehold_core::{Coordinator, ErrorKind, Once};
 
 use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, assert_fails_for, soon, wait_until, write_raw};
+use crate::hooks::HookedBackend;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Connects a coordinator, and returns it with a handle that sets its wall clock.
+async fn connect_with_clock(fixture: &Fixture) -> (Coordinator, WallClock) {
+    let (clock, wall_clock) = Clock::system().settable();
+    let backend = HookedBackend::new(fixture.service.backend(), clock);
+    (fixture.connect(fixture.builder_with(backend)).await, wall_clock)
+}
 
 /// Returns the name of each occurrence, and a word for its state.
 async fn history_of(job: &Once) -> Vec<String> {
@@ -28,19 +38,51 @@ async fn history_of(job: &Once) -> Vec<String> {
     words.collect()
 }
 
+pub(super) async fn a_record_without_a_retention_period_never_expires(fixture: Fixture) {
+    let (coordinator, wall_clock) = connect_with_clock(&fixture).await;
+    let job = coordinator.once("billing");
+    let current = job.occurrence("2027-01");
+    let backfill = job.occurrence("2026-11");
+    for completed in [&job, &current, &backfill] {
+        run(completed, async { "" }).await.expect("done");
+    }
+
+    wall_clock.set(SystemTime::now() + 10_000 * DAY);
+    run(&job.occurrence("later").retention(DAY), async { "" }).await.expect("done");
+
+    for completed in [&job, &current, &backfill] {
+        assert_eq!(expect_completed(completed).await.expires_at(), None, "{completed:?}");
+    }
+}
+
+pub(super) async fn a_retention_period_applies_with_or_without_an_occurrence(fixture: Fixture) {
+    let (coordinator, wall_clock) = connect_with_clock(&fixture).await;
+    let plain = coordinator.once("billing").retention(DAY);
+    for job in [plain.occurrence("today"), plain] {
+        let done = run(&job, async { "first" }).await.expect("done");
+        assert_eq!(done.expires_at(), Some(done.completed_at() + DAY), "{job:?}");
+
+        wall_clock.set(done.completed_at() + DAY / 2);
+        assert_eq!(expect_completed(&job).await.result(), "first");
+
+        wall_clock.set(done.completed_at() + DAY);
+        assert!(run(&job, async { "second" }).await.expect("done").ran_here(), "{job:?}");
+    }
+}
+
 pub(super) async fn completing_a_job_prunes_expired_records_from_other_jobs(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let kept = [
-        coordinator.once("billing").retention(Duration::ZERO),
+        coordinator.once("billing"),
+        coordinator.once("billing").occurrence("valid").retention(DAY),
         coordinator.once("billing").occurrence("default"),
-        coordinator.once("billing").occurrence("last"),
         coordinator.once("billing").occurrence("forever").retention(Duration::MAX),
     ];
     for job in &kept {
         run(job, async { "kept" }).await.expect("done");
     }
 
-    let order = |id: u32| coordinator.once(format!("order-{id}")).occurrence("x").retention(Duration::ZERO);
+    let order = |id: u32| coordinator.once(format!("order-{id}")).retention(Duration::ZERO);
     for id in 0..12 {
         assert!(run(&order(id), async { "" }).await.expect("done").ran_here());
     }
@@ -56,7 +98,34 @@ pub(super) async fn completing_a_job_prunes_expired_records_from_other_jobs(fixt
     for (job, expires) in kept.iter().zip([false, true, false, false]) {
         assert_eq!(expect_completed(job).await.expires_at().is_some(), expires, "{job:?}");
     }
-    assert!(run(&order(0), async { "" }).await.expect("done").ran_here(), "an expired occurrence runs again");
+    assert!(run(&order(0), async { "" }).await.expect("done").ran_here(), "an expired job runs again");
+}
+
+pub(super) async fn a_pointer_from_version_0_4_is_ignored_and_removed(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let editor = fixture.direct_session().await;
+    let job = coordinator.once("billing");
+    let may = job.occurrence("may");
+    let june = job.occurrence("june");
+    run(&may, async { "" }).await.expect("done");
+    run(&june, async { "" }).await.expect("done");
+
+    let pointer = fixture.path_of(KeyKind::Once, "billing");
+    write_raw(&editor, &pointer, b"00000000000000070000000000000001 june").await;
+
+    let listed = coordinator.admin().stored(Stored::Record, "").await.expect("listed");
+    assert_eq!(listed, ["billing/june", "billing/may"]);
+    assert!(!job.delete().await.expect("answered"), "the pointer is not the job's own record");
+    assert!(june.delete().await.expect("deleted"));
+    assert_eq!(history_of(&job).await, ["may completed"]);
+
+    wait_until("the pointer is removed", async || {
+        let expiring = june.clone().retention(Duration::ZERO);
+        assert!(run(&expiring, async { "" }).await.expect("done").ran_here());
+        editor.read(&pointer).await.expect("read").is_none()
+    })
+    .await;
+    assert_eq!(expect_completed(&may).await.expires_at(), None);
 }
 
 pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture: Fixture) {
