@@ -11,6 +11,7 @@ mod descendants;
 mod docs;
 mod doctor;
 mod doctor_divergence;
+mod doctor_records;
 mod doctor_smoke_test;
 mod elections;
 mod fixture;

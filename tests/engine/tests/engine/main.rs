@@ -15,6 +15,7 @@ mod gated_semaphore;
 mod grant_evidence;
 mod holds;
 mod negative_controls;
+mod once_census;
 mod once_records;
 mod overload;
 mod partition;

@@ -2,6 +2,7 @@
 
 mod failure;
 mod findings;
+mod records;
 mod sessions;
 mod smoke_test;
 
@@ -15,6 +16,7 @@ use leasehold_core::config::DEFAULT_TIMEOUT;
 
 use self::failure::{Failure, Step, cause_and_remedy};
 use self::findings::{Findings, rounded};
+use self::records::report_records;
 use self::sessions::Sessions;
 use self::smoke_test::SmokeTest;
 use crate::connection::ConnectionArgs;
@@ -32,9 +34,10 @@ const USUAL_MIN_ETCD_TTL: Duration = Duration::from_secs(2);
 /// Check the service for problems and suggest fixes
 ///
 /// Checks the connection, the servers' versions, known bugs and guarantees, the granted TTL, and
-/// the clock skew between the servers and this machine. It then does what an application would do:
-/// it takes a private lock and hands it to a second session, which must be woken by a notification.
-/// Use your application's URL so that the checks run with the same permissions.
+/// the clock skew between the servers and this machine, and looks for jobs with more than 10,000
+/// records that never expire. It then does what an application would do: it takes a private lock
+/// and hands it to a second session, which must be woken by a notification. Use your application's
+/// URL so that the checks run with the same permissions.
 ///
 /// The lock and sessions are cleaned up afterwards, even after a failure or Ctrl-C. If the
 /// namespace is new, it is set up as usual and left in place. A missing PostgreSQL schema is
@@ -118,6 +121,7 @@ async fn run_checks(
     report_ensemble_ttl(&coordinator, servers, findings)?;
     report_election_timeout(&coordinator, servers, sessions, findings).await?;
     report_setup(&status.warnings, servers, findings)?;
+    report_records(&coordinator, findings).await?;
 
     let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
     let smoke_test = SmokeTest::new(coordinator, request_timeout);
