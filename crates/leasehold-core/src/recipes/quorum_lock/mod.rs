@@ -118,8 +118,8 @@ const MIN_MEMBERS: usize = 3;
 /// **A member that loses its data must stay down for one TTL.** Otherwise, a restarted Redis server
 /// will grant its mutex again while the first holder is still relying on it. Redis's [description
 /// of the algorithm][redlock] suggests two fixes: use `appendonly yes` with `appendfsync always`,
-/// or wait for the longest TTL before restarting a crashed server. Promoting a Redis replica can
-/// also lose data.
+/// or wait for the longest TTL before restarting a crashed server. The latter needs
+/// `accept_data_loss=true`. Promoting a Redis replica can also lose data.
 ///
 /// **There is no fencing token.** The members have independent counters, so no number is guaranteed
 /// to increase from one holder to the next. As Martin Kleppmann's [analysis] explains, without such
