@@ -19,6 +19,7 @@
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
+use crate::connection::txn_batcher::{Batchable, Space};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::head_notify::QueuePosition;
 use crate::queue::head_notify::notification::{self, EntryRef};
@@ -129,7 +130,7 @@ impl EntryDeletion<'_> {
 
     /// Deletes the entry without a notification.
     async fn delete(&self) -> Result<Removal, BackendError> {
-        match self.transact(Vec::new(), Vec::new()).await? {
+        match self.transact(Vec::new(), Vec::new(), Space::NotNeeded).await? {
             DeleteTxnOutcome::Done { removal, .. } => Ok(removal),
             DeleteTxnOutcome::ConditionFailed => Ok(Removal::NotFound),
         }
@@ -138,7 +139,7 @@ impl EntryDeletion<'_> {
     async fn delete_if_unflagged(&self) -> Result<DeleteTxnOutcome, BackendError> {
         let flag = self.queue.layout().notify_flag_key();
         let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
-        self.transact(vec![unflagged], Vec::new()).await
+        self.transact(vec![unflagged], Vec::new(), Space::NotNeeded).await
     }
 
     /// Deletes the entry and notifies `next`, provided that `next` still exists. If the listing is
@@ -157,7 +158,7 @@ impl EntryDeletion<'_> {
             then.push(self.clear_flag_op(listing));
         }
 
-        let outcome = self.transact(vec![exists], then).await?;
+        let outcome = self.transact(vec![exists], then, Space::Needed).await?;
 
         let is_flag_cleared = complete_listing.is_some()
             && matches!(outcome, DeleteTxnOutcome::Done { has_nested_succeeded: true, .. });
@@ -192,7 +193,7 @@ impl EntryDeletion<'_> {
     /// listing.
     async fn delete_and_clear_flag(&self, listing: &HeadListing) -> Result<DeleteTxnOutcome, BackendError> {
         let then = vec![TxnOp::delete(self.queue.layout().notify_flag_key(), None)];
-        let outcome = self.transact(vec![self.no_new_entries(listing)], then).await?;
+        let outcome = self.transact(vec![self.no_new_entries(listing)], then, Space::NotNeeded).await?;
 
         if matches!(outcome, DeleteTxnOutcome::Done { .. }) {
             self.queue.head_waiters.set_flagged(false);
@@ -247,8 +248,12 @@ impl EntryDeletion<'_> {
         &self,
         mut conditions: Vec<Compare>,
         rest: Vec<TxnOp>,
+        space_for_rest: Space,
     ) -> Result<DeleteTxnOutcome, BackendError> {
         let context = &self.queue.context;
+        let space = if self.extra_ops.is_empty() { space_for_rest } else { Space::Needed };
+        let batchable = Batchable { queue: self.queue.layout().prefix(), space };
+
         conditions.extend(self.key.exists());
         let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
         then.extend(self.extra_ops.iter().cloned().chain(rest));
@@ -256,7 +261,7 @@ impl EntryDeletion<'_> {
         let mut otherwise = vec![self.key.check_op(), TxnOp::get(context.key.as_str(), None)];
         otherwise.extend_from_slice(self.extra_ops);
 
-        let response = self.queue.txn(WHAT, conditions, then, otherwise).await?;
+        let response = context.txn(WHAT, Some(batchable), conditions, then, otherwise).await?;
         match &response.responses[..] {
             [TxnOpResponse::Delete(_), rest @ ..] => {
                 let removal = Removal::Removed { revision: keys::revision(response.revision) };

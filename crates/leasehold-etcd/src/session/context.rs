@@ -8,7 +8,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, Loss
 use super::key::SessionKey;
 use super::lease::Lease;
 use crate::connection::Connection;
-use crate::connection::txn_batcher::{TxnBatcher, TxnOutcome};
+use crate::connection::txn_batcher::{Batchable, TxnBatcher, TxnOutcome};
 use crate::queue::key_pool::KeyPool;
 use crate::queue::keys::Keyspace;
 
@@ -26,7 +26,7 @@ pub(crate) struct SessionContext {
 }
 
 impl SessionContext {
-    /// Runs a transaction on a single queue, or on a register if `queue` is `None`.
+    /// Runs a transaction on a single queue, or on a register if `batchable` is `None`.
     ///
     /// # Errors
     /// Returns `SessionLost` if the transaction attaches a key to the session's lease, and the
@@ -34,13 +34,13 @@ impl SessionContext {
     pub(crate) async fn txn(
         &self,
         what: &'static str,
-        queue: Option<&str>,
+        batchable: Option<Batchable<'_>>,
         conditions: Vec<Compare>,
         then: Vec<TxnOp>,
         otherwise: Vec<TxnOp>,
     ) -> Result<TxnOutcome, BackendError> {
         let txn = Txn::new().when(conditions).and_then(then).or_else(otherwise);
-        let outcome = self.batcher.transact(what, queue, txn).await;
+        let outcome = self.batcher.transact(what, batchable, txn).await;
         self.end_session_if_lost(outcome)
     }
 

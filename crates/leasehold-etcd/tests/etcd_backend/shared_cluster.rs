@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, GetOptions};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use leasehold::backend::Severity;
 use leasehold::interop::ClientLayout;
 use leasehold::{CoordinatorBuilder, ErrorKind};
-use leasehold_core::backend::{AttemptIds, KeyKind, LockBackend, OwnEntry};
+use leasehold_core::backend::{AttemptIds, KeyKind, LockBackend, OwnEntry, WithdrawOutcome};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_listed};
 use leasehold_testkit::proxy::Proxy;
@@ -159,4 +159,31 @@ async fn a_guard_behind_the_grpc_proxy_never_outlives_its_lease() {
     link.cut();
     let _next = soon(rival.mutex("a").lock()).await.unwrap();
     assert!(!guard.is_held(), "two holders");
+}
+
+/// Since 3.5.33, 3.6.14 and 3.7.1, a full etcd rejects any batch that contains an enqueue.
+#[tokio::test]
+async fn rejected_enqueues_do_not_fail_concurrent_releases() {
+    let server = EtcdServer::start(server_options().arg("--quota-backend-bytes=8388608")).await;
+    let session = open_with_long_timeouts(backend(&server.endpoint())).await;
+    let ids = AttemptIds::new().unwrap();
+    let mut held = Vec::new();
+    for number in 0..100 {
+        let queue = session.queue(&lock(&format!("held/{number}")));
+        let attempt = enqueue(&*queue, &ids).await;
+        held.push((queue, attempt));
+    }
+
+    let mut admin = admin(&server).await;
+    while admin.put("elsewhere", vec![b'x'; 1_000_000], None).await.is_ok() {}
+
+    let pairs = held.iter().enumerate().map(async |(number, (queue, attempt))| {
+        let wanted = session.queue(&lock(&format!("new/{number}")));
+        join(try_enqueue(&*wanted, ids.next()), withdraw(&**queue, *attempt)).await
+    });
+    let (enqueues, releases): (Vec<_>, Vec<_>) = join_all(pairs).await.into_iter().unzip();
+
+    let mut rejections = enqueues.into_iter().filter_map(Result::err);
+    assert!(rejections.any(|error| error.to_string().contains("space exceeded")));
+    assert!(releases.iter().all(|release| *release == WithdrawOutcome::Removed), "{releases:?}");
 }
