@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, GetOptions};
+use etcd_client::{Client, ConnectOptions, GetOptions, LockOptions};
 use futures::future::{join, join_all};
+use leasehold::admin::{Recipe, Released};
 use leasehold::backend::Severity;
 use leasehold::interop::ClientLayout;
 use leasehold::{CoordinatorBuilder, ErrorKind};
@@ -75,6 +76,39 @@ async fn the_root_is_prepended_verbatim_to_every_key() {
         client.get("/prod/a/registers/", Some(GetOptions::new().with_prefix())).await.unwrap().count(),
         1
     );
+}
+
+#[tokio::test]
+async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
+    let server = EtcdServer::start(server_options()).await;
+    let mut client = admin(&server).await;
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    client.lock("/app", Some(LockOptions::new().with_lease(lease))).await.unwrap();
+    let data = ["/app/z", "/app/a", "/app/config/database", "/app/d", "/app/e"];
+    for key in data {
+        client.put(key, "data", None).await.unwrap();
+    }
+    let coordinator = builder("", &server.endpoint(), "").connect().await.unwrap();
+    let operator = coordinator.admin().layout(ClientLayout::EtcdV3);
+
+    assert_eq!(operator.force_release(Recipe::Mutex, "/app", "ops").await.unwrap(), Released::ByForce);
+
+    let error = operator.force_release(Recipe::Mutex, "/app", "ops").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupt);
+    assert!(
+        error.to_string().contains(r#""/app/z", "/app/a", "/app/config/database" and 2 more"#),
+        "{error}"
+    );
+
+    let contenders = operator.contenders(Recipe::Mutex, "/app").await.unwrap();
+    for (contender, key) in contenders.iter().zip(data) {
+        let released = operator.force_release_entry(Recipe::Mutex, "/app", contender.entry, "ops").await;
+        let error = released.unwrap_err();
+        assert!(error.to_string().contains(key), "{error}");
+    }
+
+    let left = client.get("/app/", Some(GetOptions::new().with_prefix())).await.unwrap();
+    assert_eq!(left.kvs().len(), data.len());
 }
 
 #[tokio::test]

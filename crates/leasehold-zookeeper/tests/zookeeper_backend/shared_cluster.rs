@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use leasehold::admin::{Recipe, Released};
 use leasehold::interop::ClientLayout;
 use leasehold::{Coordinator, Error, ErrorKind};
 use leasehold_core::backend::{Finding, LockBackend, LossReason, SessionOptions, Severity};
@@ -157,6 +158,30 @@ async fn nodes_in_a_foreign_directory_inherit_its_full_acl() {
             let _guard = mutex.lock().await.unwrap();
             assert_acl_below(&client_of("app").await, &path, acl).await;
         }
+    }
+}
+
+#[tokio::test]
+async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
+    let app = connect("", &format!("/{}?root=/", namespace().as_str())).await.unwrap();
+    let ops = client_of("ops").await;
+    let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    for layout in [ClientLayout::Curator, ClientLayout::Kazoo] {
+        let path = node_with(&[world(Permission::ALL)]).await;
+        let _guard = app.at(layout, &path).mutex().unwrap().lock().await.unwrap();
+        let data = ["config", "lock-0000000001", "order-0000000002"];
+        for name in data {
+            ops.create(&format!("{path}/{name}"), b"data", &persistent).await.unwrap();
+        }
+
+        let operator = app.admin().layout(layout);
+        for expected in [Released::ByForce, Released::WasFree] {
+            assert_eq!(operator.force_release(Recipe::Mutex, &path, "ops").await.unwrap(), expected);
+        }
+
+        let mut left = ops.list_children(&path).await.unwrap();
+        left.sort();
+        assert_eq!(left, data);
     }
 }
 
