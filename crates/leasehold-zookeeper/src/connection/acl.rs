@@ -1,7 +1,7 @@
 //! ACLs for new nodes. ZooKeeper ACLs are not inherited, so the backend copies the ACL of the
 //! nearest existing node. See `leasehold::guide::zookeeper` for the rules.
 
-use leasehold_core::backend::{Finding, Severity};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};
 
 use crate::config::Sharing;
@@ -18,8 +18,8 @@ pub(crate) struct NearestNode {
     pub(crate) stat: Option<Stat>,
     /// The visible entries of the ACL to inherit.
     acl: Vec<Acl>,
-    /// A warning if the session cannot see all entries.
-    hidden: Option<Finding>,
+    /// The full path of the node with that ACL, if the session cannot see all of its entries.
+    hidden: Option<String>,
 }
 
 impl NearestNode {
@@ -57,7 +57,7 @@ impl NearestNode {
             // Without the `admin` permission, the server replaces each digest with an `x`.
             let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
             let is_hidden = acl.as_ref().is_none_or(|acl| acl.iter().any(is_masked));
-            let hidden = if is_hidden { Some(hidden_acl_warning(client, path)) } else { None };
+            let hidden = if is_hidden { Some(full_path(client, path)) } else { None };
             let acl = acl.into_iter().flatten().filter(|entry| !is_masked(entry)).collect();
             return Ok(Self { path: nearest_path.to_owned(), stat: nearest_stat, acl, hidden });
         }
@@ -78,15 +78,21 @@ fn is_public_ancestor(acl: &[Acl], stat: &Stat) -> bool {
         && acl.iter().any(is_world)
 }
 
-fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
+fn hidden_acl_warning(path: &str) -> Finding {
     Finding::new(
         Severity::Warning,
-        format!(
-            "new nodes cannot inherit the ACL of {}, which is hidden from this user",
-            full_path(client, path)
-        ),
+        format!("new nodes cannot inherit the ACL of {path}, which is hidden from this user"),
         "give this user the admin permission on the node, or list the other users in the share URL option",
     )
+}
+
+fn hidden_acl_error(path: &str) -> BackendError {
+    let kind = BackendErrorKind::PermissionDenied;
+    let message =
+        format!("ZooKeeper denied permission to read the ACL of {path}, which new nodes must inherit");
+    let remedy = "authenticate, give this client the admin permission on the node, or set the share URL \
+                  option to ip:ADDRESS or everybody";
+    BackendError::new(kind, message).with_remedy(kind, remedy)
 }
 
 #[derive(Debug, Clone)]
@@ -132,24 +138,38 @@ impl AclPolicy {
 
     /// Returns a warning if the node's ACL should be inherited, but is hidden.
     pub(crate) fn warning(&self, node: &NearestNode) -> Option<Finding> {
-        if self.inherits { node.hidden.clone() } else { None }
+        if self.inherits { node.hidden.as_deref().map(hidden_acl_warning) } else { None }
     }
 
     /// Returns the policy for a namespace at or below `node`.
-    pub(crate) fn in_namespace(&self, node: &NearestNode) -> Self {
+    ///
+    /// # Errors
+    /// See [`Self::check_inheritable`].
+    pub(crate) fn in_namespace(&self, node: &NearestNode) -> Result<Self, BackendError> {
+        self.check_inheritable(node)?;
+
         let NearestNode { acl, hidden, .. } = node;
-        let nodes = if !self.inherits || hidden.is_some() {
+        let nodes = if !self.inherits || (self.is_authenticated && hidden.is_some()) {
             self.default.clone()
         } else if self.is_authenticated && acl.iter().any(is_world) {
             acl.iter().filter(|entry| !is_world(entry)).chain(&self.default).cloned().collect()
         } else {
             self.with_own_permissions(acl)
         };
-        self.with_nodes(nodes, node)
+        Ok(self.with_nodes(nodes, node))
     }
 
     /// Returns the policy for a foreign `directory` at or below `node`.
-    pub(crate) fn in_foreign_directory(&self, directory: &str, node: &NearestNode) -> Self {
+    ///
+    /// # Errors
+    /// See [`Self::check_inheritable`].
+    pub(crate) fn in_foreign_directory(
+        &self,
+        directory: &str,
+        node: &NearestNode,
+    ) -> Result<Self, BackendError> {
+        self.check_inheritable(node)?;
+
         let nodes = if !self.inherits {
             self.default.clone()
         } else if node.path == directory && node.hidden.is_none() {
@@ -157,14 +177,34 @@ impl AclPolicy {
         } else {
             self.most_permissive_acl(node)
         };
-        self.with_nodes(nodes, node)
+        Ok(self.with_nodes(nodes, node))
+    }
+
+    /// Returns `true` if `world` is the only identity that the session could give its nodes, and
+    /// the user hasn't asked for that.
+    fn is_anonymous(&self) -> bool {
+        self.inherits && !self.is_authenticated
+    }
+
+    /// Checks that a hidden ACL won't make new nodes more open than `node`.
+    ///
+    /// # Errors
+    /// Returns `PermissionDenied` if an anonymous session cannot see the whole ACL, unless the
+    /// visible part already lets everyone use locks.
+    fn check_inheritable(&self, node: &NearestNode) -> Result<(), BackendError> {
+        let is_open = node.acl.iter().any(|entry| is_world(entry) && allows_locking(entry));
+        match &node.hidden {
+            Some(path) if self.is_anonymous() && !is_open => Err(hidden_acl_error(path)),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the ACL that admits this session and all visible users of `node`.
     fn most_permissive_acl(&self, node: &NearestNode) -> Vec<Acl> {
-        match node.hidden {
-            None => self.with_own_permissions(&node.acl),
-            Some(_) => [&node.acl[..], &self.default].concat(),
+        if node.hidden.is_none() || self.is_anonymous() {
+            self.with_own_permissions(&node.acl)
+        } else {
+            [&node.acl[..], &self.default].concat()
         }
     }
 
@@ -186,10 +226,9 @@ impl AclPolicy {
     /// Adds an entry for this session, unless `acl` is known to grant the permissions it needs.
     /// Since the session was able to read `acl`, at least one entry must apply to it.
     fn with_own_permissions(&self, acl: &[Acl]) -> Vec<Acl> {
-        let needed = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
         let applies = |entry: &Acl| is_world(entry) || (!self.is_authenticated && entry.scheme() == "ip");
         let suffices = acl.iter().all(|entry| entry.permission() == Permission::ALL)
-            || acl.iter().any(|entry| applies(entry) && entry.permission().has(needed));
+            || acl.iter().any(|entry| applies(entry) && allows_locking(entry));
 
         if suffices { acl.to_vec() } else { [acl, &self.default].concat() }
     }
@@ -213,6 +252,10 @@ impl AclPolicy {
 
 fn is_world(entry: &Acl) -> bool {
     entry.scheme() == "world"
+}
+
+fn allows_locking(entry: &Acl) -> bool {
+    entry.permission().has(Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE)
 }
 
 /// Returns `true` if the client has an identity other than its IP address. The check has no side

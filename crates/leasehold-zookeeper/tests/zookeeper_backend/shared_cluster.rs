@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::admin::{Recipe, Released};
 use leasehold::interop::ClientLayout;
-use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold::{Coordinator, Error, ErrorKind, MutexGuard};
 use leasehold_core::backend::{Finding, LockBackend, LossReason, SessionOptions, Severity};
 use leasehold_fixtures::dns::{HOST, Records};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
@@ -199,6 +199,57 @@ async fn a_masked_acl_is_not_copied_and_causes_a_warning() {
         until(async || !warnings(&app).is_empty()).await;
         let [warning] = &warnings(&app)[..] else { panic!("expected a single warning") };
         assert!(warning.description.contains(&path) && warning.remedy.contains("share"), "{warning:?}");
+    }
+}
+
+/// Takes a lock below `path` without authentication, either in a namespace or in kazoo's layout.
+async fn lock_anonymously(path: &str, is_foreign: bool, options: &str) -> Result<MutexGuard, Error> {
+    if is_foreign {
+        let app = connect("", &format!("/{}?root=/{options}", namespace().as_str())).await?;
+        app.at(ClientLayout::Kazoo, path).mutex()?.lock().await
+    } else {
+        connect("", &format!("{path}?root=/{options}")).await?.mutex("a").lock().await
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_session_refuses_to_replace_a_hidden_acl_with_an_open_one() {
+    let no_admin = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
+    let local = Acl::new(no_admin, AuthId::new("ip", "127.0.0.1"));
+    let ops = client_of("ops").await;
+    for entry in [local, world(Permission::CREATE), world(Permission::CREATE | Permission::READ)] {
+        let path = node_with(&[entry, user("ops", Permission::ALL)]).await;
+        for is_foreign in [false, true] {
+            for (below, options) in [("", ""), ("/not/yet", ""), ("", "&share=sasl:other")] {
+                let error =
+                    lock_anonymously(&format!("{path}{below}"), is_foreign, options).await.unwrap_err();
+
+                let message = error.to_string();
+                assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{message}");
+                assert!(message.contains(&path) && message.contains("share"), "{message}");
+            }
+        }
+        assert_eq!(ops.list_children(&path).await.unwrap().len(), 0);
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_session_accepts_a_hidden_acl_that_is_open_or_overridden() {
+    let no_admin = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
+    let local = |permissions| Acl::new(permissions, AuthId::new("ip", "127.0.0.1"));
+    let ops = client_of("ops").await;
+    for (entry, options, expected) in [
+        (world(no_admin), "", world(no_admin)),
+        (local(no_admin), "&share=ip:127.0.0.1", local(Permission::ALL)),
+        (local(no_admin), "&share=everybody", world(Permission::ALL)),
+    ] {
+        for is_foreign in [false, true] {
+            let path = node_with(&[entry.clone(), user("ops", Permission::ALL)]).await;
+
+            let _guard = lock_anonymously(&path, is_foreign, options).await.unwrap();
+
+            assert_acl_below(&ops, &path, std::slice::from_ref(&expected)).await;
+        }
     }
 }
 
