@@ -5,9 +5,11 @@
 //!
 //! Because ZooKeeper can only list whole directories, registers of a [hashed
 //! kind](KeyKind::is_hashed) are split into 256 *shards* by the first digits of their hash.
+//!
+//! Shards are persistent. If one were removed and recreated during a snapshot, some server versions
+//! could lose its records after a restart.
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath};
-use zookeeper_client::CreateMode;
 
 /// The length of a shard's name, in hexadecimal digits.
 pub(super) const SHARD_DIGITS: usize = 2;
@@ -25,8 +27,6 @@ pub(super) fn shards() -> impl Iterator<Item = String> {
 /// The location of a register.
 pub(super) struct RegisterNode {
     pub(super) path: String,
-    /// The mode of the parent. The server deletes an empty shard.
-    pub(super) parent_mode: CreateMode,
 }
 
 impl RegisterNode {
@@ -37,14 +37,14 @@ impl RegisterNode {
                 (name, kind_directory(namespace, kind))
             }
             // A register of the namespace itself, such as the format version.
-            _ => return Self { path: format!("/{register}"), parent_mode: CreateMode::Persistent },
+            _ => return Self { path: format!("/{register}") },
         };
 
         let has_shards = register.native_kind().is_some_and(KeyKind::is_hashed);
         if has_shards && let Some(shard) = name.get(..SHARD_DIGITS) {
-            Self { path: format!("{directory}/{shard}/{name}"), parent_mode: CreateMode::Container }
+            Self { path: format!("{directory}/{shard}/{name}") }
         } else {
-            Self { path: format!("{directory}/{name}"), parent_mode: CreateMode::Persistent }
+            Self { path: format!("{directory}/{name}") }
         }
     }
 

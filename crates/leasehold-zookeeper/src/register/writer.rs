@@ -111,7 +111,7 @@ impl RegisterWriter<'_> {
                     WriteMode::Set { expected: Some(_) } => return Ok(RegisterWriteOutcome::VersionDiffers),
                     WriteMode::Set { expected: None } => mode = WriteMode::create()?,
                     WriteMode::Create { .. } => {
-                        self.request.create_parents(&self.node.path, self.node.parent_mode).await?;
+                        self.request.create_parents(&self.node.path).await?;
                     }
                 },
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::{DeleteOutcome, KeyKind, KeyPath};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
 use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
 
@@ -114,24 +115,25 @@ async fn a_listing_over_a_megabyte_does_not_drop_the_connection() {
     assert_eq!(proxy.counts().accepted, before.accepted);
 }
 
-/// The server also deletes shards between the steps of a creation.
+/// Some server versions lose the records of a shard that is recreated during a snapshot.
 #[tokio::test]
-async fn empty_shards_are_reaped() {
+async fn empty_shards_are_kept() {
     let options = ServerOptions::default().container_check_interval(Duration::from_millis(10));
     let server = ZooKeeperServer::start(options).await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
     let client = raw_client(&server.endpoint()).await;
-    for round in 0..ROUNDS {
-        let record = KeyPath::new(&ns, KeyKind::Once, &(round % 3).to_string()).unwrap();
-        let version = written(session.write(&record, write("v", Some(0))).await);
-        assert_eq!(session.registers(KeyKind::Once, "", "", 8).await.unwrap(), std::slice::from_ref(&record));
-        assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
-    }
-    soon(async {
-        while !client.list_children(&format!("/{}/!once", ns.as_str())).await.unwrap().is_empty() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    let record = KeyPath::new(&ns, KeyKind::Once, "job").unwrap();
+    let version = written(session.write(&record, write("v", Some(0))).await);
+
+    assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
+
+    // The server needs two passes to remove nested containers, so the first one has finished.
+    let container = CreateMode::Container.with_acls(Acls::anyone_all());
+    client.mkdir("/outer/inner/child", &container).await.unwrap();
+    client.delete("/outer/inner/child", None).await.unwrap();
+    until(async || client.check_stat("/outer").await.unwrap().is_none()).await;
+
+    assert_eq!(client.list_children(&format!("/{}/!once", ns.as_str())).await.unwrap().len(), 1);
+    assert_eq!(session.registers(KeyKind::Once, "", "", 8).await.unwrap(), []);
 }
