@@ -222,6 +222,26 @@ async fn unrecognised_nodes_are_ignored_and_not_deleted() {
 }
 
 #[tokio::test]
+async fn released_curator_locks_leave_only_the_parents_that_already_existed() {
+    let reaping = ServerOptions::default().container_check_interval(Duration::from_millis(10));
+    let server = ZooKeeperServer::start(reaping).await;
+    let coordinator = coordinator([server.endpoint()], &namespace()).await;
+    let outside = raw_client(&server.endpoint()).await;
+    outside.create("/app", &[], &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+
+    // Later rounds race with the server, which is still removing the earlier parents.
+    for user in 0..20 {
+        let at = |name| coordinator.at(ClientLayout::Curator, format!("/app/users/{user}/{name}"));
+        let guard = at("lock").mutex().unwrap().lock().await.unwrap();
+        guard.release().await.unwrap();
+        let permit = at("uploads").semaphore(2).unwrap().acquire().await.unwrap();
+        permit.release().await.unwrap();
+    }
+
+    until(async || outside.list_children("/app").await.unwrap().is_empty()).await;
+}
+
+#[tokio::test]
 async fn a_reaped_directory_is_recreated_and_tokens_keep_increasing() {
     let reaping = ServerOptions::default().container_check_interval(Duration::from_millis(100));
     let server = ZooKeeperServer::start(reaping).await;
