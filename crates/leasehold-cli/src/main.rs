@@ -5,6 +5,7 @@ mod blocker;
 mod commands;
 mod connection;
 mod contender;
+mod denials;
 mod exit;
 mod lock;
 mod occurrence;

@@ -5,6 +5,7 @@ use leasehold::admin::{Admin, Stored};
 use serde_json::{Value, json};
 
 use crate::contender::RecipeArg;
+use crate::denials::Denials;
 use crate::occurrence::MAX_SHOWN_RECORDS;
 use crate::output;
 
@@ -16,7 +17,12 @@ pub(crate) struct StoredNames {
 
 impl StoredNames {
     /// Reads the names that start with `prefix`, limited to `recipe` if one is given.
-    pub(crate) async fn read(admin: &Admin, recipe: Option<RecipeArg>, prefix: &str) -> Result<Self, Error> {
+    pub(crate) async fn read(
+        admin: &Admin,
+        recipe: Option<RecipeArg>,
+        prefix: &str,
+        denials: &mut Denials,
+    ) -> Result<Self, Error> {
         let kinds: &[Stored] = match recipe {
             None => Stored::ALL,
             Some(RecipeArg::Once) => &[Stored::Record],
@@ -27,7 +33,8 @@ impl StoredNames {
 
         let mut names = Vec::new();
         for &kind in kinds {
-            let names_of_kind = admin.stored(kind, prefix).await?;
+            let listed = admin.stored(kind, prefix).await;
+            let names_of_kind = denials.skip(format!("the stored {} names", cli_name(kind)), listed)?;
             names.extend(names_of_kind.into_iter().map(|name| (kind, name)));
         }
         Ok(Self { names })

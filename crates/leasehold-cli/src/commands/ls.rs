@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use leasehold::admin::{Admin, ContenderInfo};
 use leasehold::{Coordinator, FencingToken};
 use leasehold_core::backend::Backoff;
@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::watch::frame;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, queue_json};
+use crate::denials::Denials;
 use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
 use crate::progress::REFRESH_INTERVAL;
@@ -31,8 +32,9 @@ const CONCURRENT_READS: usize = 16;
 /// records of completed jobs. A job with more than 5 records is summarised on one line unless you
 /// pass --json. Use leasehold get to see a register's value.
 ///
-/// Only the URL's namespace is listed. Other programs' locks (--path and --layout) cannot be
-/// listed, because nothing marks them as locks.
+/// Only the URL's namespace is listed, and anything that you may not read is skipped with a
+/// warning. Other programs' locks (--path and --layout) cannot be listed, because nothing marks
+/// them as locks.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// List only names that start with this prefix
@@ -107,13 +109,17 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
 async fn list(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = &coordinator.admin();
-    let queues = read_queues(admin, arguments).await?;
+    let mut denials = Denials::default();
+    let queues = read_queues(admin, arguments, &mut denials).await?;
     let stored = if arguments.no_stored {
         StoredNames::default()
     } else {
-        StoredNames::read(admin, arguments.recipe, &arguments.prefix).await?
+        StoredNames::read(admin, arguments.recipe, &arguments.prefix, &mut denials).await?
     };
 
+    for warning in denials.into_warnings()? {
+        output::note(&warning);
+    }
     if queues.is_empty() && stored.is_empty() {
         note_empty(coordinator, arguments);
     }
@@ -153,9 +159,18 @@ async fn watch(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
 
     let retry_backoff = || Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
     let mut shown = None;
+    let mut shown_warnings = Vec::new();
     let mut backoff = retry_backoff();
     loop {
-        let queues = read_queues(admin, arguments).await;
+        let mut denials = Denials::default();
+        let queues = read_queues(admin, arguments, &mut denials).await;
+        let warnings = if queues.is_ok() { denials.into_warnings()? } else { Vec::new() };
+        if !is_live {
+            for warning in warnings.iter().filter(|warning| !shown_warnings.contains(*warning)) {
+                output::note(warning);
+            }
+        }
+
         let fingerprint = Fingerprint::of(&queues);
         if shown.is_none() && !is_live && fingerprint.is_empty() {
             note_empty(coordinator, arguments);
@@ -168,6 +183,7 @@ async fn watch(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
             Err(error) if is_live => show(error.message)?,
             Err(error) => output::note(&error.message),
             Ok(queues) if arguments.format.json => output::json(&queues.iter().map(Queue::json).collect())?,
+            Ok(queues) if is_live => show(table(&queues) + &warnings.join("\n"))?,
             Ok(queues) => show(table(&queues))?,
         }
 
@@ -178,18 +194,29 @@ async fn watch(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
             sleep(REFRESH_INTERVAL).await;
         }
         shown = Some(fingerprint);
+        shown_warnings = warnings;
     }
 }
 
-async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>, CliError> {
+async fn read_queues(
+    admin: &Admin,
+    arguments: &Arguments,
+    denials: &mut Denials,
+) -> Result<Vec<Queue>, CliError> {
     let mut queues = Vec::new();
     for kind in RecipeArg::or_all(arguments.recipe) {
-        let names = admin.names(kind.recipe(), &arguments.prefix).await?;
+        let listed = admin.names(kind.recipe(), &arguments.prefix).await;
+        let names = denials.skip(format!("the {} names", kind.cli_name()), listed)?;
+
         let reads = stream::iter(names).map(async |name| {
-            admin.contenders(kind.recipe(), &name).await.map(|contenders| Queue { kind, name, contenders })
+            let read = admin.contenders(kind.recipe(), &name).await;
+            (name, read)
         });
-        let queues_of_kind: Vec<_> = reads.buffered(CONCURRENT_READS).try_collect().await?;
-        queues.extend(queues_of_kind);
+        let mut reads = reads.buffered(CONCURRENT_READS);
+        while let Some((name, read)) = reads.next().await {
+            let contenders = denials.skip(format!("the {} {name:?}", kind.cli_name()), read)?;
+            queues.push(Queue { kind, name, contenders });
+        }
     }
 
     queues.retain(|queue| !queue.contenders.is_empty());

@@ -38,6 +38,42 @@ async fn read_only_user_can_inspect_but_not_lock_on_zookeeper() {
     check_read_only_user("zookeeper", &server.endpoint()).await;
 }
 
+#[tokio::test]
+async fn ls_skips_what_belongs_to_another_zookeeper_user() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = |login| format!("zookeeper://{login}{}/app?connect_timeout=60s", server.endpoint());
+    let anonymous = url("");
+    let team = url("team:secret@");
+    let _open = spawn_holder(&anonymous, "open", &[]).await;
+    let _private = spawn_holder(&team, "private", &[]).await;
+    check(&team, "once report -- true", 0).await;
+
+    let listed = output(&anonymous, &["ls"]).await;
+
+    let warnings = text(&listed.stderr);
+    assert!(listed.status.success() && text(&listed.stdout).contains("open"), "{listed:?}");
+    for skipped in [r#"the mutex "private""#, "the once names", "the stored record names"] {
+        assert!(warnings.contains(&format!("warning: skipped {skipped}")), "{warnings}");
+    }
+
+    let mut watching = spawn_cli(&anonymous, &["ls", "--watch", "--recipe", "mutex"]);
+    watching.expect(r#"leasehold: warning: skipped the mutex "private""#).await;
+    watching.expect("names at").await;
+
+    check(&anonymous, "who private", 77).await;
+}
+
+#[tokio::test]
+async fn ls_fails_with_a_wrong_zookeeper_password() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = |password| format!("zookeeper://team:{password}@{}/app?connect_timeout=60s", server.endpoint());
+    check(&url("right"), "run a -- true", 0).await;
+
+    check(&url("right"), "ls", 0).await;
+    check(&url("wrong"), "ls", 77).await;
+    check(&url("wrong"), "ls --watch", 77).await;
+}
+
 /// The election cannot complete until a second server is back.
 async fn check_jobs_started_during_an_election<S: Service>(scheme: &str) {
     let cluster = Cluster::<S>::start(ServerOptions::default()).await;

@@ -131,6 +131,24 @@ async fn new_nodes_grant_access_to_inherited_users_and_their_creator() {
     }
 }
 
+/// Since 3.8.4 and 3.9.2, the server doesn't even say whether such a directory is empty.
+#[tokio::test]
+async fn another_users_locks_do_not_fail_a_scan_of_the_namespace() {
+    let path = node_with(&[world(Permission::ALL)]).await;
+    let anonymous = connect("", &path).await.unwrap();
+    let team = connect("team", &path).await.unwrap();
+    let _open = anonymous.mutex("open").lock().await.unwrap();
+    let _private = team.mutex("private").lock().await.unwrap();
+    team.mutex("released").lock().await.unwrap().release().await.unwrap();
+
+    let admin = anonymous.admin();
+    let names = admin.names(Recipe::Mutex, "").await.unwrap();
+    assert_eq!(names[..2], ["open", "private"]);
+
+    let error = admin.contenders(Recipe::Mutex, "private").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::PermissionDenied);
+}
+
 #[tokio::test]
 async fn a_configured_acl_replaces_the_inherited_acl() {
     let path = node_with(&[user("app", Permission::ALL), user("ops", Permission::ALL)]).await;
