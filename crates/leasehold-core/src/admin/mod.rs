@@ -152,6 +152,8 @@ impl Admin {
     /// consistent snapshot. On ZooKeeper and Kubernetes, every name is downloaded once, whether or
     /// not it matches. On other services, names that don't match add no cost.
     ///
+    /// On ZooKeeper, a queue that you lack permission to read may be listed even if it is empty.
+    ///
     /// # Errors
     /// Returns the same errors as [`Admin::contenders`].
     ///
@@ -248,6 +250,8 @@ impl Admin {
     /// In addition to the errors from [`Admin::contenders`], this method returns:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `requester` is too long (see [`Admin::ask_to_release`]).
+    /// - [`ErrorKind::Corrupt`] if the holder is a key without a lease on an etcd path that is
+    ///   shared with another client. Such a key may be data, so it is left alone.
     /// - [`ErrorKind::Indeterminate`] if the request to remove the entry was sent but no reply
     ///   arrived.
     ///

@@ -27,7 +27,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::{Admin, ContenderInfo, ContenderState};
 use crate::contract::contenders::{Contender, Contenders};
 use crate::contract::recipe::Recipe;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 
 /// The recipes that can block a waiting process.
 const BLOCKING: [Recipe; 4] = [Recipe::Mutex, Recipe::RwLock, Recipe::Semaphore, Recipe::Once];
@@ -84,7 +84,7 @@ impl Admin {
     /// This method finds the lock's holders, then the locks that their processes are waiting for,
     /// and so on. Commands started by `leasehold run` are treated as part of the `leasehold run`
     /// process. Campaigning in an election does not count as waiting. The search does not extend to
-    /// other namespaces or other clients' layouts.
+    /// other namespaces, other clients' layouts or locks that you may not read.
     ///
     /// If processes are waiting for each other in a cycle, this method checks again after two
     /// seconds and reports the cycle if it hasn't changed. Even then, the cycle is only a
@@ -115,7 +115,8 @@ impl Admin {
     /// Dropping the future has no effect.
     pub async fn why(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<WaitChain, Error> {
         let name = name.as_ref();
-        let mut locks = vec![self.read_lock(recipe, name.to_owned()).await?];
+        let contenders = self.contenders(recipe, name).await?;
+        let mut locks = vec![LockQueue { recipe, name: name.to_owned(), contenders }];
         if locks[FIRST_LOCK].contenders.iter().any(|contender| contender.details.is_some()) {
             let mut names = self.blocking_names().await?;
             names.retain(|(other_recipe, other)| *other_recipe != recipe || other != name);
@@ -149,14 +150,14 @@ impl Admin {
     async fn blocking_names(&self) -> Result<Vec<(Recipe, String)>, Error> {
         let mut all = Vec::new();
         for recipe in BLOCKING {
-            let names = self.names(recipe, "").await?;
+            let names = empty_if_denied(self.names(recipe, "").await)?;
             all.extend(names.into_iter().map(|name| (recipe, name)));
         }
         Ok(all)
     }
 
     async fn read_lock(&self, recipe: Recipe, name: String) -> Result<LockQueue, Error> {
-        let contenders = self.contenders(recipe, &name).await?;
+        let contenders = empty_if_denied(self.contenders(recipe, &name).await)?;
         Ok(LockQueue { recipe, name, contenders })
     }
 
@@ -166,6 +167,14 @@ impl Admin {
         let reads: Vec<_> =
             names.into_iter().map(|(recipe, name)| Box::pin(self.read_lock(recipe, name))).collect();
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
+    }
+}
+
+/// Keeps another user's locks in the namespace from failing the search.
+fn empty_if_denied<T>(read: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(Vec::new()),
+        read => read,
     }
 }
 

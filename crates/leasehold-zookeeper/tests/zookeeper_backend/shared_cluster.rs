@@ -139,13 +139,15 @@ async fn another_users_locks_do_not_fail_a_scan_of_the_namespace() {
     let team = connect("team", &path).await.unwrap();
     let _open = anonymous.mutex("open").lock().await.unwrap();
     let _private = team.mutex("private").lock().await.unwrap();
+    let _permit = team.semaphore("private", 2).acquire().await.unwrap();
     team.mutex("released").lock().await.unwrap().release().await.unwrap();
 
     let admin = anonymous.admin();
     let names = admin.names(Recipe::Mutex, "").await.unwrap();
     assert_eq!(names[..2], ["open", "private"]);
 
-    let error = admin.contenders(Recipe::Mutex, "private").await.unwrap_err();
+    assert_eq!(admin.why(Recipe::Mutex, "open").await.unwrap().links.len(), 1);
+    let error = admin.why(Recipe::Mutex, "private").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied);
 }
 
