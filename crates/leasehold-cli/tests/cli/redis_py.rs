@@ -168,3 +168,20 @@ async fn unsupported_operations_on_a_single_key_are_refused() {
         assert!(message.contains(hint) && message.lines().count() == 1, "{arguments:?}: {message}");
     }
 }
+
+#[tokio::test]
+async fn force_release_deletes_a_lock_without_an_expiry_but_not_data() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let url = &format!("redis://{}", server.endpoint());
+    let force_release = ["force-release", "--yes", "--path", "key", "--layout", "redis-py"];
+
+    server.command(&["SET", "key", "a customer's address"]).await;
+    let refused = output(url, &force_release).await;
+    assert_eq!(refused.status.code(), Some(70));
+    assert!(text(&refused.stderr).contains("may be data"), "{refused:?}");
+    assert_eq!(server.keys("key").await, ["key"]);
+
+    server.command(&["SET", "key", "6f1c2a9e4b7d11f0a3c50242ac120002"]).await;
+    assert!(output(url, &force_release).await.status.success());
+    assert!(server.keys("key").await.is_empty());
+}

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_core::Error;
-use leasehold_core::backend::BackendError;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use redis::cmd;
 
 use super::lock::SingleKeyLock;
@@ -33,6 +33,12 @@ impl SingleKeyHolder {
     /// Returns the key's remaining TTL at the time it was read, or `None` if the key never expires.
     pub fn expires_in(&self) -> Option<Duration> {
         self.expires_in
+    }
+
+    /// Returns `true` if the key has neither an expiry nor one of redis-py's own tokens.
+    fn may_be_data(&self) -> bool {
+        let is_redis_py_token = self.token.len() == 32 && self.token.iter().all(u8::is_ascii_hexdigit);
+        self.expires_in.is_none() && !is_redis_py_token
     }
 }
 
@@ -75,11 +81,17 @@ impl SingleKeyLock {
     /// # Errors
     /// Returns the same errors as [`SingleKeyLock::holder`], or
     /// [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the request was sent but no
-    /// reply arrived.
+    /// reply arrived. A key that never expires may be data, so the call fails with
+    /// [`Corrupt`](leasehold_core::ErrorKind::Corrupt) unless its value has the form of redis-py's
+    /// tokens (32 hexadecimal digits).
     ///
     /// # Cancel safety
     /// Once you have polled the future, dropping it doesn't cancel the request.
     pub async fn force_release(&self, holder: &SingleKeyHolder) -> Result<bool, Error> {
+        if holder.may_be_data() {
+            return Err(self.backend_error("force_release", data_key_error(&self.key)));
+        }
+
         let token = holder.token.clone();
         self.on_driver("force_release", |lock| async move { remove(&lock, &token).await }).await
     }
@@ -100,6 +112,12 @@ impl SingleKeyLock {
             Err(_) => Err(self.driver_gone_error(operation)),
         }
     }
+}
+
+fn data_key_error(key: &str) -> BackendError {
+    let kind = BackendErrorKind::Corrupt;
+    let message = format!("refusing to delete {key:?}, which has no expiry or lock token and may be data");
+    BackendError::new(kind, message).with_remedy(kind, "check the key's name, or delete it yourself with DEL")
 }
 
 /// Avoids scripts, which a read-only user cannot run.
