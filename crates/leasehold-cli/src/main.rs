@@ -10,6 +10,7 @@ mod exit;
 mod lock;
 mod occurrence;
 mod output;
+mod period;
 mod progress;
 mod schedule_listing;
 mod status_line;

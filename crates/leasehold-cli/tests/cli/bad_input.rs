@@ -62,6 +62,25 @@ async fn ambiguous_duration_unit_is_rejected_with_suggestions() {
     assert_refused("redis://127.0.0.1:1?ttl=1h5M", &single_key).await;
 }
 
+#[tokio::test]
+async fn period_in_months_or_years_is_rejected_with_a_pointer_to_schedules() {
+    let preview = async |period: &str| output("", &["cron", "--every", period, "--next", "1"]).await;
+
+    let months = ["1month", "3 months", "1.5months", "1mo", "1Month", "1month 2d", "@monthly", "5M", "1h5M"];
+    let years = ["1y", "2years", "1yr", "2yrs", "1Y", "1d1y", "1y5M"];
+    for period in months.into_iter().chain(years) {
+        let ended = preview(period).await;
+        let said = text(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(64), "{period}: {said}");
+        assert!(said.contains("--schedule @monthly, @yearly") && !said.contains("5months\""), "{said}");
+    }
+
+    assert!(text(&preview("5M").await.stderr).contains(r#""5m" for minutes"#));
+    for period in ["500ms", "5m", "5mins", "1day", "30days", "365d", "2weeks"] {
+        assert!(preview(period).await.status.success(), "{period}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_shortened_ttl_causes_a_warning() {
     let warnings = async |url: &str, arguments: &[&str]| {
