@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossReason};
+use crate::util::escape::escape_text;
 
 /// The error type returned by the closure that you run as a [leader](crate::Election::lead) or in a
 /// [partition](crate::group::Partition::run).
@@ -287,7 +288,7 @@ impl fmt::Display for Error {
         if let Some(backend) = self.backend {
             write!(f, " on {backend}")?;
         }
-        write!(f, ": {}", self.detail)
+        write!(f, ": {}", escape_text(&self.detail))
     }
 }
 
@@ -297,7 +298,7 @@ impl fmt::Debug for Error {
 
         let mut source = self.source();
         while let Some(cause) = source {
-            write!(f, ": {cause}")?;
+            write!(f, ": {}", escape_text(&cause.to_string()))?;
             source = cause.source();
         }
 
@@ -418,6 +419,18 @@ mod tests {
             ErrorKind::Closed,
         ] {
             assert_eq!(failed(kind).optional().unwrap_err().kind(), kind);
+        }
+    }
+
+    #[test]
+    fn display_and_debug_escape_the_detail_and_its_causes() {
+        const RAW: &str = "a\x1b[2J\u{202e}b";
+        let kind = BackendErrorKind::Unavailable;
+        let backend = BackendError::new(kind, RAW).with_remedy(kind, RAW).with_source(RAW);
+        let own = Error::new(ErrorKind::Corrupt, "read", RAW).with_source(io::Error::other(RAW));
+
+        for line in [format!("{backend}"), format!("{backend:?}"), format!("{own}"), format!("{own:?}")] {
+            assert!(line.is_ascii() && line.contains(r"a\u{1b}[2J\u{202e}b"), "{line:?}");
         }
     }
 

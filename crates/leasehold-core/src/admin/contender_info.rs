@@ -14,6 +14,7 @@ use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
 use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::ValueFormat;
+use crate::util::escape::escape_text;
 use crate::util::job::job_ids;
 
 /// Identifies a queue entry, which represents one attempt to acquire a lock.
@@ -178,7 +179,7 @@ impl fmt::Display for ContenderInfo {
 
         // Escape text from other processes, so the output stays on a single line.
         let HolderInfo { host, pid, purpose } = &details.holder;
-        write!(f, "{} pid {pid}", host.escape_debug())?;
+        write!(f, "{} pid {pid}", escape_text(host))?;
         if !purpose.is_empty() {
             write!(f, ", {purpose:?}")?;
         }

@@ -3,6 +3,8 @@
 use std::error::Error as StdError;
 use std::fmt;
 
+use crate::util::escape::escape_text;
+
 /// The category of a [`BackendError`], which determines what the engine does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -197,7 +199,7 @@ impl BackendError {
     /// Returns the text that follows the message.
     fn advice(&self) -> String {
         match &self.remedy {
-            Some(remedy) => format!("; {remedy}"),
+            Some(remedy) => format!("; {}", escape_text(remedy)),
             None => String::new(),
         }
     }
@@ -217,8 +219,10 @@ impl fmt::Display for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = self.advice();
         let room = MAX_LINE_CHARS.saturating_sub(advice.chars().count()).max(MIN_MESSAGE_CHARS);
-        let message = shorten(&self.message, room).replace(char::is_control, " ");
-        write!(f, "{message}{advice}")
+
+        // A server's message can have several lines, which read best as a single sentence.
+        let line = self.message.replace(['\n', '\r', '\t'], " ");
+        write!(f, "{}{advice}", shorten(&escape_text(&line), room))
     }
 }
 
@@ -244,9 +248,9 @@ fn shorten(text: &str, limit: usize) -> String {
 
 impl fmt::Debug for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "BackendError({:?}: {}{}", self.kind, self.message, self.advice())?;
+        write!(f, "BackendError({:?}: {}{}", self.kind, escape_text(&self.message), self.advice())?;
         if let Some(source) = &self.source {
-            write!(f, ": {source}")?;
+            write!(f, ": {}", escape_text(&source.to_string()))?;
         }
         f.write_str(")")
     }
@@ -272,7 +276,7 @@ mod tests {
 
             assert!(line.starts_with("write: at") && line.ends_with("no space; free space"), "{line}");
             assert!(line.chars().count() <= MAX_LINE_CHARS && !line.contains(char::is_control), "{line}");
-            assert!(format!("{error:?}").contains(&middle));
+            assert!(format!("{error:?}").contains(&*escape_text(&middle)));
         }
 
         let longest = "a".repeat(MAX_LINE_CHARS);

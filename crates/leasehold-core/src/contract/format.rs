@@ -19,6 +19,7 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::{FORMAT_SEGMENT, KeyPath, Namespace};
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome, Session};
 use crate::util::environment::Backoff;
+use crate::util::escape::escape_text;
 
 const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 
@@ -119,7 +120,7 @@ async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> 
 pub(crate) fn compare_format(path: &KeyPath, stored: &[u8], supported: u32) -> Result<(), BackendError> {
     let stored = &*String::from_utf8_lossy(stored);
     let (version, writer) = stored.split_once(' ').unwrap_or((stored, "an unknown build"));
-    let writer = writer.escape_debug().take(MAX_WRITER_CHARS).collect::<String>();
+    let writer = escape_text(writer).chars().take(MAX_WRITER_CHARS).collect::<String>();
 
     let (kind, message, remedy) = match version.parse::<u32>() {
         Ok(version) if version == supported => return Ok(()),

@@ -1,6 +1,7 @@
 //! Spans and events. The names and fields are stable and listed in `names.md`.
 //!
 //! Even a disabled `tracing` macro can call the subscriber, so every macro call is inside a report.
+//! Not every subscriber escapes its output, so free text goes through [`escape_text`] first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::error::Error;
+use crate::util::escape::escape_text;
 
 const TARGET: &str = "leasehold";
 
@@ -33,7 +35,7 @@ impl Span {
             let name = reporter.name.clone();
             let kind = reporter.kind;
             let backend = reporter.backend();
-            move || debug_span!(target: TARGET, "acquisition", lock = &*name, kind, backend, operation)
+            move || debug_span!(target: TARGET, "acquisition", lock = &*escape_text(&name), kind, backend, operation)
         })
     }
 
@@ -42,7 +44,7 @@ impl Span {
             let name = reporter.name.clone();
             let kind = reporter.kind;
             let backend = reporter.backend();
-            move || debug_span!(target: TARGET, "hold", lock = &*name, kind, backend, %attempt, %token)
+            move || debug_span!(target: TARGET, "hold", lock = &*escape_text(&name), kind, backend, %attempt, %token)
         })
     }
 }
@@ -53,7 +55,10 @@ fn lock_event(reporter: &Reporter, event: impl FnOnce(&str, &str, &str) + Send +
     let kind = reporter.kind;
     let backend = reporter.backend();
     let scope = reporter.scope.clone();
-    reporter.origin.delivery.deliver(&EVENTS, move || scope.run(|| event(&name, kind, backend)));
+    reporter
+        .origin
+        .delivery
+        .deliver(&EVENTS, move || scope.run(|| event(&escape_text(&name), kind, backend)));
 }
 
 /// Reports a session event. `event` receives the backend and the session's id.
@@ -138,10 +143,12 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
     lock_event(reporter, move |lock, kind, backend| {
         let (holder_host, holder_pid, holder_purpose) = match holder.as_deref() {
             Some(HolderInfo { host, pid, purpose }) => {
-                (Some(host.as_str()), Some(*pid), Some(purpose.as_str()))
+                (Some(escape_text(host)), Some(*pid), Some(escape_text(purpose)))
             }
             None => (None, None, None),
         };
+        let holder_host = holder_host.as_deref();
+        let holder_purpose = holder_purpose.as_deref();
 
         macro_rules! emit {
             ($level:ident, $name:literal) => {
@@ -166,7 +173,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
 pub(super) fn dead_entry_removed(reporter: &Reporter, attempt: AttemptId, owner: Arc<HolderInfo>) {
     lock_event(reporter, move |lock, kind, backend| {
         let pid = owner.pid;
-        let purpose = owner.purpose.as_str();
+        let purpose = &*escape_text(&owner.purpose);
         info!(target: TARGET, lock, kind, backend, %attempt, pid, purpose, "dead entry removed");
     });
 }
@@ -190,6 +197,7 @@ pub(super) fn work_failed(reporter: &Reporter, token: FencingToken, failure: &Wo
     let cause = failure.cause();
     let error = failure.error.clone();
     lock_event(reporter, move |lock, kind, backend| {
+        let error = &*escape_text(&error);
         warn!(target: TARGET, lock, kind, backend, %token, cause, error, "work failed");
     });
 }
@@ -202,6 +210,7 @@ pub(super) fn work_returned_early(reporter: &Reporter, token: FencingToken) {
 
 pub(super) fn work_stopped(reporter: &Reporter, token: FencingToken, error: String) {
     lock_event(reporter, move |lock, kind, backend| {
+        let error = &*escape_text(&error);
         debug!(target: TARGET, lock, kind, backend, %token, error, "work stopped");
     });
 }
@@ -240,6 +249,7 @@ pub(super) fn schedule_event(reporter: &Reporter, event: ScheduleEvent) {
             warn!(target: TARGET, lock, kind, backend, due = time(due), "schedule late");
         }
         ScheduleEvent::TimetableNotInForce { own, in_force } => {
+            let in_force = &*escape_text(&in_force);
             warn!(target: TARGET, lock, kind, backend, timetable = own, in_force, "timetable not in force");
         }
         ScheduleEvent::StateLost => warn!(target: TARGET, lock, kind, backend, "schedule state lost"),
@@ -279,7 +289,7 @@ pub(crate) fn change_reconciled(origin: Origin, path: &KeyPath) {
         return;
     }
 
-    let lock = path.name();
+    let lock = escape_text(&path.name()).into_owned();
     let kind = path.kind_segment();
     let backend = origin.backend;
     origin
@@ -339,6 +349,8 @@ pub(super) fn risky_setup(origin: Origin, warning: Finding) {
     let Finding { description, remedy, .. } = warning;
 
     origin.delivery.deliver(&EVENTS, move || {
+        let description = &*escape_text(&description);
+        let remedy = &*escape_text(&remedy);
         warn!(target: TARGET, backend, description, remedy, "risky setup");
     });
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire_timeout;
 pub(crate) mod environment;
+pub(crate) mod escape;
 #[cfg(unix)]
 pub mod file_lock;
 pub(crate) mod job;

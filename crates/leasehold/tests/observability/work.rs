@@ -52,6 +52,21 @@ async fn error_is_logged_with_its_causes_and_does_not_affect_health() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn control_and_bidi_characters_are_escaped_in_events() {
+    let test_service = TestService::new();
+    let coordinator = test_service.coordinator().await;
+    let work = async |_| Err("one\n\x1b[2J\"two\"")?;
+    coordinator.election("a\u{202e}b").lead(sleep(SINGLE_RUN), work).await.unwrap();
+
+    let event = test_service.trace.event("work failed");
+    assert_eq!(event.fields["lock"], r"a\u{202e}b");
+    assert_eq!(event.fields["error"], r#"one\n\u{1b}[2J"two""#);
+
+    let failure = coordinator.status().borrow().last_failure.clone().unwrap();
+    assert!(failure.to_string().ends_with(&event.fields["error"]), "{failure}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn item_panic_is_reported_and_item_spans_keep_their_parent() {
     let test_service = TestService::new();
     let partition = test_service.coordinator().await.group("sync").partition(["a"]).unwrap();
