@@ -58,13 +58,13 @@ impl RecipeArg {
     }
 }
 
-/// Returns a contender's host, process id and purpose, on a single line.
+/// Returns a contender's host, process id and purpose.
 pub(crate) fn describe(contender: &ContenderInfo) -> String {
     let Some(details) = &contender.details else { return "another program".to_owned() };
 
     let HolderInfo { host, pid, purpose, .. } = &details.holder;
-    let purpose = if purpose.is_empty() { String::new() } else { format!(" ({})", purpose.escape_debug()) };
-    format!("{} pid {pid}{purpose}", host.escape_debug())
+    let purpose = if purpose.is_empty() { String::new() } else { format!(" ({purpose})") };
+    format!("{host} pid {pid}{purpose}")
 }
 
 /// Returns the column headers for [`row`].
@@ -85,9 +85,8 @@ fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<St
     }
 
     match &contender.details {
-        // Another process wrote the text, so escape line breaks.
         Some(details) => row.extend([
-            details.holder.host.escape_debug().to_string(),
+            details.holder.host.clone(),
             details.holder.pid.to_string(),
             format_duration(details.age),
         ]),
@@ -102,12 +101,12 @@ fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<St
 fn purpose_cell(contender: &ContenderInfo) -> String {
     let Some(details) = &contender.details else { return "(written by another program)".to_owned() };
 
-    let mut text = details.holder.purpose.escape_debug().to_string();
+    let mut text = details.holder.purpose.clone();
     if let Some(requester) = &details.asked_to_release {
-        text += &format!(" (asked to release by {})", requester.escape_debug());
+        text += &format!(" (asked to release by {requester})");
     }
     if let Some(requester) = &details.released_by_force {
-        text += &format!(" (broken by {})", requester.escape_debug());
+        text += &format!(" (broken by {requester})");
     }
     text
 }

@@ -6,7 +6,7 @@ use leasehold::once::{Occurrence, OccurrenceState};
 use leasehold::{Coordinator, Once};
 use serde_json::{Value, json};
 
-use crate::output::{self, format_duration, format_timestamp};
+use crate::output::{self, format_duration, format_timestamp, json_text};
 
 /// The maximum number of records per job that `ls` and `who` print in a table.
 pub(crate) const MAX_SHOWN_RECORDS: usize = 5;
@@ -57,7 +57,7 @@ fn state_name(state: &OccurrenceState) -> &'static str {
 
 /// Formats the occurrences of the job `name`, with a JSON document per line.
 pub(crate) fn json_lines(name: &str, history: &[Occurrence]) -> String {
-    history.iter().map(|occurrence| format!("{}\n", occurrence_json(name, occurrence))).collect()
+    history.iter().map(|occurrence| json_text(&occurrence_json(name, occurrence)) + "\n").collect()
 }
 
 fn occurrence_json(name: &str, occurrence: &Occurrence) -> Value {
@@ -95,10 +95,9 @@ pub(crate) fn table(history: &[Occurrence]) -> String {
 }
 
 fn row(occurrence: &Occurrence) -> Vec<String> {
-    // Another process wrote the names, so escape line breaks and terminal commands.
-    let name = occurrence.name.as_deref().unwrap_or("-").escape_debug().to_string();
+    let name = occurrence.name.as_deref().unwrap_or("-").to_owned();
     let run_cells = |time: SystemTime, host: &str, duration: Duration| {
-        vec![format_timestamp(time), host.escape_debug().to_string(), format_duration(duration)]
+        vec![format_timestamp(time), host.to_owned(), format_duration(duration)]
     };
 
     let mut row = vec![name, state_name(&occurrence.state).to_owned()];

@@ -1,5 +1,8 @@
 //! Output to stdout and stderr.
 //!
+//! Names, values and errors may come from other processes, so every function here except for
+//! [`write_bytes`] escapes control and bidi characters.
+//!
 //! # Implementation
 //!
 //! 1. A write blocks if the other end of the pipe or terminal stops reading, so a process that
@@ -8,18 +11,24 @@
 //!    process.
 //! 3. On exit, the process waits at most [`FLUSH_TIMEOUT`] for the threads.
 
+mod escape;
+
+use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use leasehold_core::backend::escape_text;
 use nix::sys::signal::SigSet;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::exit::{CliError, OS};
 use crate::status_line;
+
+pub(crate) use escape::{escape_bytes, escape_lines, json_text, shell_word};
 
 /// How long to wait for blocked output before exiting.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,17 +48,17 @@ pub(crate) struct Format {
 
 /// Prints a line of data.
 pub(crate) fn line(text: &str) -> Result<(), CliError> {
-    write(&format!("{text}\n"))
+    write_bytes(format!("{}\n", escape_text(text)).as_bytes())
 }
 
 /// Prints a JSON document on a single line.
 pub(crate) fn json(value: &Value) -> Result<(), CliError> {
-    write(&format!("{value}\n"))
+    line(&json_text(value))
 }
 
-/// Prints `text` unchanged.
+/// Prints any number of lines, each with its own line break.
 pub(crate) fn write(text: &str) -> Result<(), CliError> {
-    write_bytes(text.as_bytes())
+    write_bytes(escape_lines(text).as_bytes())
 }
 
 /// Prints `bytes` unchanged.
@@ -81,7 +90,7 @@ pub(crate) async fn line_in_background(text: String) -> Result<(), CliError> {
 /// Prints a message for the user to stderr. Does not block after [`print_notes_in_background`].
 pub(crate) fn note(text: &str) {
     // A single write keeps the line from being interleaved with the command's output.
-    let line = format!("leasehold: {text}\n");
+    let line = format!("leasehold: {}\n", escape_text(text));
     let print = move || {
         let mut stderr = io::stderr().lock();
         status_line::erase();
@@ -142,6 +151,9 @@ pub(crate) fn format_timestamp(time: SystemTime) -> String {
 
 /// Formats rows as aligned columns.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<Cow<'_, str>>> =
+        rows.iter().map(|row| row.iter().map(|cell| escape_text(cell)).collect()).collect();
+
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
@@ -154,7 +166,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
         let cells: Vec<_> = row
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()))
+            .map(|(cell, width)| cell.to_string() + &" ".repeat(width - cell.chars().count()))
             .collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');
@@ -170,5 +182,11 @@ mod tests {
     fn columns_are_aligned_without_trailing_spaces() {
         let rows = [vec!["a".into(), "bb".into(), String::new()], vec!["ccc".into(), "d".into(), "e".into()]];
         assert_eq!(table(&rows), "a    bb\nccc  d   e\n");
+    }
+
+    #[test]
+    fn cells_are_escaped_before_they_are_aligned() {
+        let rows = [vec!["a\n".into(), "b".into()], vec!["c".into(), "\"d\"\t".into()]];
+        assert_eq!(table(&rows), "a\\n  b\nc    \"d\"\\t\n");
     }
 }

@@ -4,6 +4,7 @@ use std::iter::once;
 use std::time::SystemTime;
 
 use leasehold::schedule::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, Skipped};
+use leasehold_core::backend::escape_text;
 use serde_json::{Value, json};
 
 use crate::contender;
@@ -34,15 +35,14 @@ fn row(job: &ScheduleInfo) -> Vec<String> {
         state.push_str(",failing");
     }
 
-    // Another process wrote these strings, so escape line breaks.
     let runner = match &job.running {
-        Some(run) => run.host.escape_debug().to_string(),
+        Some(run) => run.host.clone(),
         None => "-".to_owned(),
     };
     vec![
         job.name.clone(),
         state,
-        job.timetable.escape_debug().to_string(),
+        job.timetable.clone(),
         time(job.next_run),
         runner,
         job.replicas.len().to_string(),
@@ -74,7 +74,7 @@ fn remarks(job: &ScheduleInfo) -> Vec<String> {
         remarks.push(format!("the timetable {timetable:?} of the replica on {host} is not in force"));
     }
 
-    let line = |remark: String| format!("{}: {}\n", job.name, remark.replace(char::is_control, " "));
+    let line = |remark: String| format!("{}: {}\n", job.name, escape_text(&remark));
     remarks.into_iter().map(line).collect()
 }
 

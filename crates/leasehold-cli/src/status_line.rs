@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write, stderr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use leasehold_core::backend::escape_text;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
 use crate::supervise::own_group;
@@ -29,7 +30,7 @@ impl StatusLine {
         }
 
         let columns = tcgetwinsize(stderr()).map_or(0, |size| size.ws_col);
-        let text = truncate_to_width(text, columns);
+        let text = truncate_to_width(&escape_text(text), columns);
 
         // Don't let a note slip in before the line is marked as shown.
         let _stderr = stderr().lock();

@@ -56,7 +56,7 @@ impl StoredNames {
             return None;
         }
 
-        let row = |kind: Stored, name: &str| vec![cli_name(kind), name.escape_debug().to_string()];
+        let row = |kind: Stored, name: &str| vec![cli_name(kind), name.to_owned()];
         let mut rows = vec![vec!["STORED".to_owned(), "NAME".to_owned()]];
         for names in self.names.chunk_by(|a, b| job_of(a).is_some() && job_of(a) == job_of(b)) {
             if names.len() > MAX_SHOWN_RECORDS

@@ -20,6 +20,6 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> CliResult {
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut Cli::command(), "leasehold", &mut script);
-    output::write(&String::from_utf8_lossy(&script))?;
+    output::write_bytes(&script)?;
     Ok(Exit::SUCCESS)
 }

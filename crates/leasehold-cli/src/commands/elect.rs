@@ -18,7 +18,7 @@ use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::request::{AnyGuard, LockRequest};
 use crate::lock::service::Service;
 use crate::lock::target::LockTarget;
-use crate::output::{FLUSH_TIMEOUT, Format, line_in_background};
+use crate::output::{FLUSH_TIMEOUT, Format, json_text, line_in_background};
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::supervise::{self, Hold, Limits, Signals};
 use crate::warnings;
@@ -109,7 +109,7 @@ async fn wait_for_signal_or_release_request(leadership: &AnyGuard, signals: &mut
 async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Signals) -> CliResult {
     let token = leadership.fencing_token().map(|token| token.to_string()).unwrap_or_default();
     let print =
-        |json: Value, text: String| line_in_background(if format.json { json.to_string() } else { text });
+        |json: Value, text: String| line_in_background(if format.json { json_text(&json) } else { text });
     let event = |event: &str| json!({ "event": event, "name": name, "token": token });
 
     let mut leading = pin!(print(event("leading"), format!("leading {name:?} with token {token}")).fuse());

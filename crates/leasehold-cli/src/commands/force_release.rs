@@ -131,7 +131,7 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
 fn prompt_for_confirmation(holders: &str) -> Result<bool, CliError> {
     let refused = |error| CliError::os("cannot prompt for confirmation", error);
     let mut terminal = io::stderr().lock();
-    write!(terminal, "{holders}Release it? [y/N] ").map_err(refused)?;
+    write!(terminal, "{}Release it? [y/N] ", output::escape_lines(holders)).map_err(refused)?;
     terminal.flush().map_err(refused)?;
 
     let mut answer = String::new();

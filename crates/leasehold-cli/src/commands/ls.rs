@@ -8,10 +8,9 @@ use futures_util::{StreamExt, stream};
 use leasehold::admin::{Admin, ContenderInfo};
 use leasehold::{Coordinator, FencingToken};
 use leasehold_core::backend::Backoff;
-use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
 
-use super::watch::frame;
+use super::watch::print_update;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, queue_json};
 use crate::denials::Denials;
@@ -153,8 +152,7 @@ async fn watch(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let is_live = io::stdout().is_terminal() && !arguments.format.json;
     let show = |body: String| {
         let text = format!("names at {}\n{body}", format_timestamp(SystemTime::now()));
-        let text = if is_live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text };
-        output::write(&text)
+        print_update(&text, is_live)
     };
 
     let retry_backoff = || Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
@@ -238,10 +236,9 @@ impl Queue {
         let (holders, waiters): (Vec<_>, Vec<_>) = self.contenders.iter().partition(|entry| entry.holds());
 
         let (mut holder, age) = match holders.first() {
-            Some(ContenderInfo { details: Some(details), .. }) => (
-                format!("{}:{}", details.holder.host.escape_debug(), details.holder.pid),
-                format_duration(details.age),
-            ),
+            Some(ContenderInfo { details: Some(details), .. }) => {
+                (format!("{}:{}", details.holder.host, details.holder.pid), format_duration(details.age))
+            }
             Some(_) => ("?".to_owned(), "?".to_owned()),
             None => ("-".to_owned(), "-".to_owned()),
         };
@@ -249,12 +246,6 @@ impl Queue {
             holder += &format!(" +{}", holders.len() - 1);
         }
 
-        vec![
-            self.kind.cli_name(),
-            self.name.escape_debug().to_string(),
-            holder,
-            age,
-            waiters.len().to_string(),
-        ]
+        vec![self.kind.cli_name(), self.name.clone(), holder, age, waiters.len().to_string()]
     }
 }

@@ -37,7 +37,7 @@ leasehold doctor";
 
 pub(crate) fn run() -> CliResult {
     let page = page().map_err(|error| CliError::os("cannot write the manual page", error))?;
-    output::write(&String::from_utf8_lossy(&page))?;
+    output::write_bytes(&page)?;
     Ok(Exit::SUCCESS)
 }
 

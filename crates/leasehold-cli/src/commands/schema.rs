@@ -33,6 +33,6 @@ pub(crate) fn run(arguments: &Arguments) -> CliResult {
         sql += &grant.map_err(|error| CliError::usage(format!("--grant: {error}")))?;
     }
 
-    output::write(&sql)?;
+    output::write_bytes(sql.as_bytes())?;
     Ok(Exit::SUCCESS)
 }

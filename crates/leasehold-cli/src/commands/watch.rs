@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use crate::connection::ConnectionArgs;
 use crate::contender::{self, RecipeArg};
-use crate::exit::{CliResult, Exit};
+use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::target::LockTarget;
-use crate::output::{self, Format, format_timestamp};
+use crate::output::{self, Format, escape_lines, format_timestamp, json_text};
 use crate::status_line::truncate_to_width;
 
 /// Interval for updating the displayed ages.
@@ -77,8 +77,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
             _ => queues_in_use(&queues),
         };
         let text: String = shown.into_iter().map(|queue| render_queue(arguments, queue)).collect();
-        let text = if is_live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text };
-        output::write(&text)?;
+        print_update(&text, is_live)?;
 
         let changes = select_all(watchers.iter_mut().map(|watcher| Box::pin(watcher.next())));
         tokio::select! {
@@ -106,7 +105,7 @@ fn update_ages(contenders: &mut [ContenderInfo]) {
 
 fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue) -> String {
     if arguments.format.json {
-        return format!("{}\n", contender::queue_json(*kind, name, contenders));
+        return json_text(&contender::queue_json(*kind, name, contenders)) + "\n";
     }
 
     let now = format_timestamp(SystemTime::now());
@@ -119,8 +118,18 @@ fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue)
     }
 }
 
+/// Replaces the screen with `text` if `is_live` is set, and otherwise appends it to the output.
+pub(super) fn print_update(text: &str, is_live: bool) -> Result<(), CliError> {
+    if !is_live {
+        return output::write(text);
+    }
+
+    let screen = frame(&escape_lines(text), tcgetwinsize(io::stdout()).ok());
+    output::write_bytes(screen.as_bytes())
+}
+
 /// Returns output that replaces the screen with `text`, truncated to fit the terminal.
-pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
+fn frame(text: &str, size: Option<Winsize>) -> String {
     let (rows, columns) = match size {
         Some(size) => (usize::from(size.ws_row), size.ws_col),
         None => (0, 0),

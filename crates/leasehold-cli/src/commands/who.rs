@@ -155,11 +155,13 @@ async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> 
     }
 
     let key = lock.key();
-    let text = match &holder {
-        Some(holder) => format!("mutex {key:?}, shared with redis-py\nheld by {}", summary(holder)),
-        None => format!("{key:?} has no holder"),
-    };
-    output::line(&text)?;
+    match &holder {
+        Some(holder) => {
+            output::line(&format!("mutex {key:?}, shared with redis-py"))?;
+            output::line(&format!("held by {}", summary(holder)))?;
+        }
+        None => output::line(&format!("{key:?} has no holder"))?,
+    }
 
     output::line(
         "a redis-py key does not record the holder's identity, the acquisition time or the waiters",

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, contender_json, describe};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
-use crate::output::{self, Format};
+use crate::output::{self, Format, shell_word};
 
 /// Explain what is blocking a lock, and look for deadlocks
 ///
@@ -75,8 +75,10 @@ fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Resu
     let remedy = victim.map(release_command);
 
     if !format.json {
-        let drawing: String = chain.links.iter().map(draw_link).collect();
-        return output::write(&(drawing + &verdict(chain, remedy)));
+        for link in &chain.links {
+            output::line(&draw_link(link))?;
+        }
+        return output::write(&verdict(chain, remedy));
     }
 
     let links: Value = chain.links.iter().map(link_json).collect();
@@ -95,9 +97,9 @@ fn draw_link(link: &WaitLink) -> String {
     {
         let indent = "   ".repeat(link.depth - 1);
         let remark = if link.is_repeated { ", as above" } else { "" };
-        format!("{indent}└─ {} waits for {lock}, held by {holder}{remark}\n", describe(waiter))
+        format!("{indent}└─ {} waits for {lock}, held by {holder}{remark}", describe(waiter))
     } else {
-        format!("{lock} is held by {holder}; waiters: {}\n", link.waiters)
+        format!("{lock} is held by {holder}; waiters: {}", link.waiters)
     }
 }
 
@@ -133,10 +135,7 @@ fn lock_name(link: &WaitLink) -> String {
 
 /// Returns the command that takes the link's lock from its holders, quoted for a shell.
 fn release_command(link: &WaitLink) -> String {
-    let is_plain =
-        link.name.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:".contains(character));
-    let name = if is_plain { link.name.clone() } else { format!("'{}'", link.name.replace('\'', r"'\''")) };
-
+    let name = shell_word(&link.name);
     let separator = if link.name.starts_with('-') { "-- " } else { "" };
     format!("leasehold force-release --recipe {} {separator}{name}", RecipeArg::name_of(link.recipe))
 }

@@ -10,7 +10,7 @@ use crate::connection::ConnectionArgs;
 use crate::exit::CliError;
 use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::target::LockTarget;
-use crate::output::format_duration;
+use crate::output::{escape_bytes, format_duration};
 use crate::progress::REFRESH_INTERVAL;
 use crate::status_line::StatusLine;
 
@@ -49,7 +49,7 @@ pub(crate) fn summary(holder: &SingleKeyHolder) -> String {
         Some(left) => format!("expires in {} unless it renews", format_duration(left)),
         None => "never expires".to_owned(),
     };
-    format!("{}, {expiry}", token(holder))
+    format!("{}, {expiry}", escape_bytes(holder.value()))
 }
 
 /// Returns the holder in the JSON format of a queue, with the fields available for a key.
@@ -66,9 +66,4 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
 
     let queue: Vec<_> = holder.map(entry).into_iter().collect();
     json!({ "recipe": "mutex", "name": lock.key(), "layout": "redis-py", "queue": queue, "waiters": null })
-}
-
-/// Returns the token with line breaks escaped, because another process wrote it.
-fn token(holder: &SingleKeyHolder) -> String {
-    String::from_utf8_lossy(holder.value()).escape_debug().to_string()
 }

@@ -22,6 +22,7 @@ use std::{fs, io};
 use nix::sys::signal::SigSet;
 
 use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
+use crate::output::shell_word;
 
 /// Internal argument that starts this program as the launcher of a command.
 pub(crate) const LAUNCH_ARG: &str = "__launch";
@@ -101,15 +102,16 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     }
 
     if path.is_file() {
-        return format!("command not found; to run the file in this directory, use ./{text}");
+        let word = shell_word(&format!("./{text}"));
+        return format!("command not found; to run the file in this directory, use {word}");
     }
 
     // This could be a file name with spaces rather than a command line, so the hint is phrased
     // conditionally.
     if text.contains(' ') {
-        let quoted = text.replace('\'', r"'\''");
+        let quoted = shell_word(&text);
         return format!(
-            "{error}; if this is a command line rather than a file name, run it in a shell: sh -c '{quoted}'"
+            "{error}; if this is a command line rather than a file name, run it in a shell: sh -c {quoted}"
         );
     }
 

@@ -319,7 +319,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             }
             OnAsked::Ignore => "the command continues",
         };
-        note(&format!("{:?}: release requested by {}; {action}", self.name, asker.escape_debug()));
+        note(&format!("{:?}: release requested by {asker}; {action}", self.name));
     }
 
     fn handle_signal(&mut self, signal: Signal) {

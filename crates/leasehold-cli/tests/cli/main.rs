@@ -14,6 +14,7 @@ mod doctor_divergence;
 mod doctor_records;
 mod doctor_smoke_test;
 mod elections;
+mod escaping;
 mod fixture;
 mod foreign_path;
 mod frozen_threads;
