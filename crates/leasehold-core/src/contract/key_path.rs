@@ -332,8 +332,10 @@ impl KeyPath {
     /// Returns a prefix to match against the last segment of a path. The prefix matches every name
     /// that starts with `name_prefix`, but may match other names too.
     pub(crate) fn segment_prefix(kind: KeyKind, name_prefix: &str) -> String {
+        let is_too_long = name_prefix.len() > MAX_NAME_BYTES;
+
         // A name that consists only of dots is escaped differently.
-        if kind.is_hashed() || name_prefix.bytes().all(|byte| byte == b'.') {
+        if kind.is_hashed() || is_too_long || name_prefix.bytes().all(|byte| byte == b'.') {
             String::new()
         } else {
             escape(name_prefix)

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
 use crate::util::job::job_ids;
@@ -158,6 +159,28 @@ impl ValueFormat {
             Self::Native => value.encode(),
             Self::PayloadOnly => value.payload.clone(),
         }
+    }
+
+    /// Encodes a value from the application, unless it exceeds `max_bytes` even without escapes.
+    ///
+    /// Encoding runs on the driver, where a huge value would hold up the session's renewals. The
+    /// backend checks the size of the result.
+    pub(crate) fn encode_within(self, value: &EntryValue, max_bytes: usize) -> Result<Bytes, BackendError> {
+        let holder_bytes = match self {
+            Self::Native => value.holder.host.len() + value.holder.purpose.len(),
+            Self::PayloadOnly => 0,
+        };
+        let bytes = value.payload.len() + holder_bytes;
+        if bytes <= max_bytes {
+            return Ok(self.encode(value));
+        }
+
+        let what = if value.payload.len() >= holder_bytes { "value" } else { "holder's host or purpose" };
+        let message = format!(
+            "the {what} is too large: the entry needs at least {bytes} bytes, but the service's limit is \
+             {max_bytes}"
+        );
+        Err(BackendError::new(BackendErrorKind::TooLarge, message))
     }
 
     /// Decodes a value. Returns `None` for an invalid value and for `PayloadOnly`.

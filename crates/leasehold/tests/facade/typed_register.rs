@@ -70,3 +70,18 @@ fn literal_type_is_inferred_from_the_register() {
     text.write("five").unwrap();
     assert_eq!((number.read().unwrap().unwrap().value, &*text.read().unwrap().unwrap().value), (5, "five"));
 }
+
+#[test]
+fn encoding_stops_at_the_size_limit() {
+    #[derive(serde::Deserialize)]
+    struct Endless;
+
+    impl serde::Serialize for Endless {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_seq(0..u64::MAX)
+        }
+    }
+
+    let error = register("endless").json::<Endless>().write(Endless).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
+}

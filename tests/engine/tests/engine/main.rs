@@ -14,6 +14,7 @@ mod fixture;
 mod gated_semaphore;
 mod grant_evidence;
 mod holds;
+mod large_values;
 mod negative_controls;
 mod once_census;
 mod once_records;

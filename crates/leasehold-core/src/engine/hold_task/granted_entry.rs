@@ -103,7 +103,9 @@ impl GrantedEntry {
             if let Some(claims) = &patch.claims {
                 value.claims = Some(claims.clone());
             }
-            let encoded = self.value_format().encode(&value);
+            let max_bytes = self.own.live.max_value_bytes;
+            let encoded =
+                self.value_format().encode_within(&value, max_bytes).map_err(ChangeError::Refused)?;
 
             let update = UpdateEntry {
                 attempt: self.own.attempt,
