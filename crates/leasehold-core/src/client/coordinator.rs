@@ -101,7 +101,8 @@ impl Coordinator {
     /// 5. Waits up to a second for queued [events and metrics](crate::observability#delivery) to be
     ///    delivered.
     ///
-    /// If a guard still exists after `grace`, its lock is reported as
+    /// Release any guards in the calling function first, since they can't be dropped while it
+    /// waits. If a guard still exists after `grace`, its lock is reported as
     /// [lost](crate::LossReason::ShutDown). The lock isn't freed immediately, because the code that
     /// it protects may still be running. Instead, the session is closed one TTL later, or left to
     /// expire if the process exits first.
@@ -113,7 +114,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// Returns [`ErrorKind::Unavailable`] if `grace` elapses while locks are still held, releases
-    /// are unconfirmed or requests are pending. The error message says how many remain.
+    /// are unconfirmed or requests are pending. The error message names the locks.
     ///
     /// # Cancel safety
     /// After the first poll, the shutdown continues even if the future is dropped.
@@ -131,16 +132,11 @@ impl Coordinator {
             let _ = self.shared.commands.unbounded_send(ShutdownCommand { grace });
         }
 
-        let unfinished = *engine.shutdown_result.wait().await;
-        if unfinished == 0 {
+        let unfinished = engine.shutdown_result.wait().await;
+        if unfinished.is_empty() {
             return Ok(());
         }
-
-        let detail = format!(
-            "{unfinished} acquisition(s) did not finish within the grace period; their locks will be \
-             freed after the TTL"
-        );
-        Err(Error::new(ErrorKind::Unavailable, "shutdown", detail))
+        Err(Error::new(ErrorKind::Unavailable, "shutdown", unfinished.to_string()))
     }
 
     pub(crate) fn engine(&self) -> &Arc<Engine> {

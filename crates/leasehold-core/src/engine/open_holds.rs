@@ -17,6 +17,11 @@ use crate::util::sync::Mutex;
 
 /// A hold that any thread can end.
 pub(crate) trait OpenHold: Send + Sync {
+    fn lock_name(&self) -> Arc<str>;
+
+    /// Returns `true` if the hold has been neither released nor lost.
+    fn is_in_use(&self) -> bool;
+
     /// Ends the hold if its session is lost.
     fn check_session(&self);
 
@@ -51,7 +56,7 @@ impl OpenHolds {
         }
     }
 
-    fn all(&self) -> Vec<Arc<dyn OpenHold>> {
+    pub(super) fn all(&self) -> Vec<Arc<dyn OpenHold>> {
         self.0.lock().values().cloned().collect()
     }
 }

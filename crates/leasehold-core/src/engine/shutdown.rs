@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use crate::contract::loss::LossReason;
 use crate::engine::Engine;
 use crate::engine::open_holds::OpenHolds;
+use crate::engine::unfinished::Unfinished;
 use crate::observability::Delivery;
 use crate::observability::status::{SessionState, Status, set_state};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
@@ -44,7 +45,7 @@ pub(crate) fn begin(engine: &Engine, grace: Duration) {
 /// The timer's task for a shutdown.
 struct ShutdownTimeout {
     duration: Duration,
-    result: Arc<SetOnce<usize>>,
+    result: Arc<SetOnce<Unfinished>>,
     acquisitions: TaskTracker,
     abandon: CancellationToken,
     holds: Arc<OpenHolds>,
@@ -61,8 +62,8 @@ impl ShutdownTimeout {
             () = sleep_until_deadline(deadline) => {}
         }
 
-        let unfinished = self.acquisitions.len();
-        if unfinished > 0 {
+        let unfinished = Unfinished::of(&self.acquisitions, &self.holds);
+        if !unfinished.is_empty() {
             self.abandon.cancel();
             self.holds.lose_all(LossReason::ShutDown);
         }

@@ -52,7 +52,7 @@ pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(fixture: M
     let other = fixture.coordinator().await;
     let unreleased = coordinator.mutex("one").lock().await.expect("locked");
     let error = coordinator.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
-    assert!(error.detail().starts_with("1 acquisition(s)"));
+    assert!(error.detail().contains(r#""one" still held"#));
     assert_eq!(soon("the loss is reported", unreleased.lost()).await, LossReason::ShutDown);
     assert!(!unreleased.is_held());
     assert!(is_busy(other.mutex("one").try_lock().await), "not before the TTL");

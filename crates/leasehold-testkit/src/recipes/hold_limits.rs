@@ -98,7 +98,7 @@ async fn min_hold_does_not_extend_the_shutdown_grace_period(fixture: Fixture) {
     let error =
         soon("the shutdown ends after its grace period", coordinator.shutdown(Duration::from_millis(100)))
             .await;
-    assert!(error.expect_err("the minimum hold lasts").detail().starts_with("1 acquisition(s)"));
+    assert!(error.expect_err("the minimum hold lasts").detail().contains(r#""one" not yet freed"#));
     assert!(is_busy(other.mutex("one").try_lock().await), "the lock is held until the session expires");
     acquire_and_release("the entry expires with the session", other.mutex("one").lock()).await;
     fixture.wait_until_empty().await;

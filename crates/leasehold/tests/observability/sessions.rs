@@ -34,6 +34,22 @@ async fn session_open_and_close_are_traced_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn session_that_outlives_a_shutdown_is_reported_when_it_closes() {
+    let test_service = TestService::new();
+    let coordinator = test_service.coordinator().await;
+    let _guard = coordinator.mutex("one").lock().await.unwrap();
+
+    coordinator.shutdown(Duration::from_secs(1)).await.unwrap_err();
+    tokio::time::sleep(TTL / 2).await;
+    assert!(test_service.trace.events("session closed").is_empty());
+    assert_eq!(changes(&test_service, "closed"), 0.0);
+
+    tokio::time::sleep(TTL).await;
+    assert_eq!(test_service.trace.events("session closed").len(), 1);
+    assert_eq!(changes(&test_service, "closed"), 1.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn recovery_after_a_late_renewal_is_traced_and_counted() {
     let test_service = TestService::new();
     let backend = test_service.service.backend();

@@ -205,13 +205,29 @@ async fn loss_is_signalled_before_the_service_expires_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_shutdown_names_the_locks_and_says_to_release_them_first() {
+    let (_service, [coordinator]) = setup().await;
+    let mut guards = Vec::new();
+    for name in 'a'..='l' {
+        guards.push(coordinator.mutex(name.to_string()).lock().await.unwrap());
+    }
+    drop(coordinator.mutex("freed").lock().await.unwrap());
+    drop(coordinator.mutex("kept").min_hold(secs(60)).lock().await.unwrap());
+
+    let error = coordinator.shutdown(secs(1)).await.unwrap_err();
+
+    let names = r#""i", "j" and 2 more still held and "kept" not yet freed; release the guards before"#;
+    assert!(error.detail().contains(names), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn shutdown_returns_when_its_grace_period_expires() {
     let (service, [coordinator]) = setup().await;
     let stubborn = coordinator.mutex("one").lock().await.unwrap();
     let grace = secs(3);
     let start = Instant::now();
     let error = coordinator.shutdown(grace).await.unwrap_err();
-    assert!(error.detail().starts_with("1 acquisition(s)"));
+    assert!(error.detail().contains(r#""one" still held"#));
     assert_about(start.elapsed(), grace);
     assert_eq!(stubborn.lost().await, LossReason::ShutDown);
     assert_eq!(entries(&service), 1, "the entry stays, since the work may still run");

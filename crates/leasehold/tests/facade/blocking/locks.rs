@@ -164,7 +164,7 @@ fn shutdown_waits_for_threads_holding_locks() {
     let stubborn = open(&service);
     let guard = stubborn.mutex("one").lock().unwrap();
     assert!(
-        stubborn.shutdown(Duration::from_millis(10)).unwrap_err().detail().starts_with("1 acquisition(s)")
+        stubborn.shutdown(Duration::from_millis(10)).unwrap_err().detail().contains(r#""one" still held"#)
     );
     assert_eq!(wait(guard.lost()), LossReason::ShutDown);
     assert!(!guard.is_held() && guard.release().unwrap_err().loss_reason().is_some());

@@ -192,7 +192,7 @@ async fn shutdown_waits_for_min_hold_up_to_the_grace_period() {
     let releasing = tokio::spawn(guard.release());
     let (outcome, took) = timed(holder.shutdown(secs(5))).await;
     assert_about(took, secs(5));
-    assert!(outcome.unwrap_err().detail().starts_with("1 acquisition(s)"));
+    assert!(outcome.unwrap_err().detail().contains(r#""one" not yet freed"#));
     let (released, took) = timed(releasing).await;
     assert_about(took, Duration::ZERO);
     let unknown = released.unwrap();
