@@ -135,7 +135,7 @@ where
 ///
 /// If you forget to drop a clone, the lock stays held. If the lock is lost, all clones lose it at
 /// the same time.
-#[must_use = "dropping the last clone of the guard releases the lock"]
+#[must_use = "dropping the last clone releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct SharedGuard<G> {
     guard: Arc<G>,
 }

@@ -351,7 +351,7 @@ impl fmt::Debug for Mutex {
 /// in the background, even if you drop it outside a runtime, and any errors are ignored. To wait
 /// for the release and see whether it succeeded, call [`MutexGuard::release`]. In both cases, if
 /// the release never reaches the service, the lock is freed when the session expires.
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct MutexGuard {
     inner: HeldGuard,
 }

@@ -324,7 +324,7 @@ impl fmt::Debug for RwLock {
 /// deadlock. Instead, release the guard, call [`RwLock::write`] and *read the data again*. If you
 /// can't allow another writer to get in between, start with the write lock and
 /// [downgrade](RwLockWriteGuard::downgrade) it after your last write.
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct RwLockReadGuard {
     inner: HeldGuard,
 }
@@ -339,7 +339,7 @@ guard_methods!(RwLockReadGuard);
 /// if the release never reaches the service, the lock is freed when the session expires.
 ///
 /// See [`RwLock`] for how a resource should check the guard's fencing token.
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct RwLockWriteGuard {
     inner: HeldGuard,
 }

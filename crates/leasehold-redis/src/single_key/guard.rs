@@ -20,7 +20,7 @@ pub(super) type Removal = (Withdrawal, Option<oneshot::Sender<RemoveOutcome>>);
 /// Dropping the guard deletes the lock's Redis key in the background and ignores any errors. This
 /// works even outside an async runtime. To wait for the result, call [`SingleKeyGuard::release`]
 /// instead. If the key cannot be deleted, it expires after the TTL.
-#[must_use = "dropping the guard releases the lock"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct SingleKeyGuard {
     held: SingleKeyHeld,
     withdrawals: Withdrawals,

@@ -62,7 +62,7 @@ impl DoubleBarrier {
 /// If you drop the guard without calling [`leave`](DoubleBarrierGuard::leave), the round fails for
 /// all parties. Dropping the guard never blocks or panics.
 #[derive(Debug)]
-#[must_use = "dropping the guard without leaving fails the round for all parties"]
+#[must_use = "dropping the guard breaks the round; keep it in a named variable, as `let _ =` drops it too"]
 pub struct DoubleBarrierGuard {
     inner: leasehold_core::barrier::DoubleBarrierGuard,
 }

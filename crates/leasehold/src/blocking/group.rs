@@ -100,7 +100,7 @@ impl Membership {
 ///
 /// If you drop it, the member leaves the group in the background. Dropping never blocks or panics.
 #[derive(Debug)]
-#[must_use = "dropping it leaves the group"]
+#[must_use = "dropping it leaves the group; keep it in a named variable, as `let _ =` drops it too"]
 pub struct PersistentMembership {
     inner: leasehold_core::group::PersistentMembership,
 }

@@ -38,7 +38,7 @@ macro_rules! guard {
         ///
         /// Dropping the guard releases it in the background, without ever blocking or panicking.
         #[derive(Debug)]
-        #[must_use = "dropping the guard releases the hold immediately"]
+        #[must_use = "dropping the guard releases the hold; keep it in a named variable, as `let _ =` drops it too"]
         pub struct $name {
             inner: $async_type,
         }

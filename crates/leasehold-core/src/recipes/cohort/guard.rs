@@ -14,7 +14,7 @@ use crate::error::Error;
 /// lock either passes to the next task in the cohort or goes back to the service. Dropping the
 /// guard never blocks, and it works even outside a runtime. Any errors are ignored. To wait for
 /// confirmation when the lock goes back to the service, call [`CohortMutexGuard::release`].
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct CohortMutexGuard {
     pub(super) inner: Turn,
 }

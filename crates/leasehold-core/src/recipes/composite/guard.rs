@@ -32,7 +32,7 @@ pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 /// If the call returns an error, the message lists each member whose release failed. Releasing a
 /// quorum lock succeeds even if a minority of the members don't confirm. The call stops waiting for
 /// those members after the [member timeout](crate::composite::QuorumLock::member_timeout).
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock; keep it in a named variable, as `let _ =` drops it too"]
 pub struct CompositeGuard {
     inner: Acquired,
 }

@@ -324,7 +324,7 @@ impl fmt::Debug for DoubleBarrier {
 ///
 /// The guard dereferences to [`Held`]. If you drop the guard without calling
 /// [`leave`](DoubleBarrierGuard::leave), you break the round, just as a crash would.
-#[must_use = "dropping the guard without leaving breaks the round for all parties"]
+#[must_use = "dropping the guard breaks the round; keep it in a named variable, as `let _ =` drops it too"]
 pub struct DoubleBarrierGuard {
     barrier: DoubleBarrier,
     guard: HeldGuard,

@@ -14,7 +14,7 @@ use crate::recipes::into_value::IntoValue;
 /// see whether it succeeded, call [`Leadership::release`]. In both cases, if the release never
 /// reaches the service, the next candidate takes over when the session expires.
 #[doc(alias = "Resign")]
-#[must_use = "dropping the guard releases the leadership immediately"]
+#[must_use = "dropping the guard releases the leadership; keep it in a named variable, as `let _ =` drops it too"]
 pub struct Leadership {
     inner: HeldGuard,
     _registration: Registration,

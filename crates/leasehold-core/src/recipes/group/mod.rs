@@ -201,7 +201,7 @@ impl fmt::Debug for Group {
 /// The guard dereferences to [`Held`](crate::Held) and can be moved between tasks. When you drop
 /// it, the member is removed from the group in the background. To leave and wait for confirmation,
 /// call [`Membership::release`]. If the session ends, the membership is [lost](crate::Held::lost).
-#[must_use = "dropping the membership leaves the group immediately"]
+#[must_use = "dropping the membership leaves the group; keep it in a named variable, as `let _ =` drops it too"]
 pub struct Membership {
     inner: HeldGuard,
 }

@@ -346,7 +346,7 @@ impl fmt::Debug for Semaphore {
 ///
 /// To avoid being overloaded by stale holders, a resource has to keep its own count of concurrent
 /// users. If the resource allows only one writer, use a [`Mutex`](crate::Mutex) instead.
-#[must_use = "dropping the permit releases it immediately"]
+#[must_use = "dropping the permit releases it; keep it in a named variable, as `let _ =` drops it too"]
 pub struct SemaphorePermit {
     inner: HeldGuard,
     count: u32,
