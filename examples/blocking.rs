@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::blocking::connect(&url)?;
 
     coordinator.mutex("import").with(|held| {

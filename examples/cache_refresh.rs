@@ -14,7 +14,7 @@ static CACHE: RwLock<Option<(u32, Instant)>> = RwLock::const_new(None);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::connect(&url).await?;
 
     let lookup = async || {

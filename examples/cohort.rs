@@ -6,7 +6,7 @@ use leasehold::cohort::CohortConfig;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::connect(&url).await?;
 
     // After ten turns, the process goes to the back of the queue.

@@ -8,7 +8,7 @@ use tokio::time::{interval, sleep};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::connect(&url).await?;
     let election = coordinator.election("scheduler").value("10.0.0.1:4000");
 

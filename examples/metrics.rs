@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let exporter = PrometheusBuilder::new().set_buckets(&[0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
     describe_metrics();
 
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let alerts = Alerts::new(|alert| println!("alert: {alert}")).held_longer_than(Duration::from_millis(100));
     let coordinator = leasehold::builder(&url)?.alerts(alerts).connect().await?;
 

@@ -9,7 +9,7 @@ use leasehold::fencing::FencedRegister;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = |n| std::env::args().nth(n).unwrap_or(format!("memory://service-{n}"));
+    let url = |n| std::env::args().nth(n).expect("pass two URLs, such as memory://old memory://new");
     let old = leasehold::connect(&url(1)).await?;
     // The epoch makes every new token higher than all old tokens.
     let new = leasehold::builder(url(2))?.epoch(1).connect().await?;

@@ -10,7 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut members = Vec::new();
     // All processes must use the same label for the same service.
     for label in ["a", "b", "c"] {
-        let url = urls.next().unwrap_or(format!("memory://{label}"));
+        let url = urls.next().expect("pass three URLs, such as memory://a memory://b memory://c");
         // A lazy connection lets the program start while a service is down.
         members.push((label, leasehold::connect_lazy(&url)?));
     }

@@ -17,7 +17,7 @@ async fn write_report(replica: &str, timetable: &Timetable, run: &Run) -> Result
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     // With the `cron` feature: Timetable::cron("30 2 * * *", "Europe/Berlin")
     let timetable = Timetable::every(Duration::from_secs(2))?;
     let shutdown = CancellationToken::new();

@@ -65,5 +65,5 @@ jobs:
       - *checkout
       - *toolchain
       - *cache
-      - run: cargo run --locked --package leasehold-examples --features "zookeeper,redis,postgres" --example mutex
+      - run: cargo run --locked --package leasehold-examples --features "zookeeper,redis,postgres" --example mutex -- memory://
       - run: cargo test --locked --package leasehold-memory --package leasehold-engine-tests

@@ -35,14 +35,17 @@ fi
 
 urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL" "$LEASEHOLD_SQLITE_URL")
 for url in '' "${urls[@]}"; do
-    for name in quickstart data_sync work_queue configuration; do
+    for name in quickstart data_sync; do
         run "$name" ${url:+"$url"}
+    done
+    for name in work_queue configuration; do
+        run "$name" "${url:-memory://}"
     done
 done
 for file in examples/*.rs; do
     name=$(basename "$file" .rs)
     [[ $name != own_* ]] || continue
-    run "$name"
+    run "$name" memory://a memory://b memory://c
     case $name in
         migration | quorum_lock) run "$name" "${urls[@]:0:3}" ;;
         *) for url in "${urls[@]}"; do run "$name" "$url"; done ;;

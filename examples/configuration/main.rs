@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 #[tokio::main]
 async fn main() -> Result<(), leasehold::BoxError> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::connect(&url).await?;
     let (report, mut reports) = mpsc::unbounded_channel();
     let shutdown = leasehold::CancellationToken::new();

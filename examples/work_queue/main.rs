@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 #[tokio::main]
 async fn main() -> Result<(), leasehold::BoxError> {
-    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let url = std::env::args().nth(1).expect("pass a URL, such as memory://");
     let coordinator = leasehold::connect(&url).await?;
     let queue = WorkQueue::new(&coordinator, "reindex");
 
