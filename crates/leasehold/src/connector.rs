@@ -178,8 +178,13 @@ impl Connector {
     /// # Errors
     /// Same as [`builder`](crate::builder).
     pub fn builder(&self, url: impl AsRef<str>) -> Result<CoordinatorBuilder, Error> {
-        let url = url.as_ref();
-        let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
+        let url = ServiceUrl::parse(url.as_ref()).map_err(connect_error)?;
+        self.builder_for(url)
+    }
+
+    /// Like [`builder`](Self::builder), for a URL that is already parsed.
+    #[doc(hidden)]
+    pub fn builder_for(&self, mut url: ServiceUrl) -> Result<CoordinatorBuilder, Error> {
         let Some(scheme) = self.schemes.get(url.scheme()) else {
             return Err(self.no_backend_error(url.scheme()));
         };
@@ -209,7 +214,7 @@ impl Connector {
 
         let known: Vec<_> = self.schemes().map(|known| format!("{known}://")).collect();
         let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-        let hint = match self.closest_scheme(scheme) {
+        let hint = match usual_scheme(scheme).or_else(|| self.closest_scheme(scheme)) {
             Some(meant) => format!("; did you mean {meant}://?"),
             None => String::new(),
         };
@@ -232,6 +237,20 @@ impl Connector {
 impl Default for Connector {
     fn default() -> Self {
         Self::new()
+    }
+}
+
+/// Returns the built-in scheme for the service that other programs address as `scheme`.
+fn usual_scheme(scheme: &str) -> Option<&'static str> {
+    // SQLAlchemy appends the driver, as in `postgresql+psycopg`.
+    match scheme.split('+').next()? {
+        "zk" => Some("zookeeper"),
+        "http" | "grpc" | "etcd3" => Some("etcd"),
+        "https" | "grpcs" => Some("etcds"),
+        "pg" | "pgsql" | "psql" | "postgres" | "postgresql" => Some("postgres"),
+        "k8s" | "kube" => Some("kubernetes"),
+        "file" | "sqlite" => Some("sqlite"),
+        _ => None,
     }
 }
 

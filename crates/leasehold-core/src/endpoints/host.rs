@@ -36,8 +36,8 @@ impl Host {
     /// `service` identifies the service in error messages.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if `text` is not a valid host. The message never quotes text that
-    /// contains an `@`, since it may include a password.
+    /// Returns `InvalidConfig` if `text` is not a valid host. The message never quotes `text`,
+    /// since it may include a password.
     pub fn parse(service: &str, text: &str) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if text.contains('@') {
@@ -45,7 +45,7 @@ impl Host {
             return Err(invalid(message));
         }
 
-        Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid {service} host: {why}")))
+        Self::split(text).map_err(|why| invalid(format!("invalid {service} host: {why}")))
     }
 
     fn split(text: &str) -> Result<Self, &'static str> {
@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn invalid_hosts_are_rejected_without_showing_a_password() {
         let ports = ["", "a", "a:", "a:0", "a:65536", "a:+1"];
-        let names = [":1", "::1:1", "[a]:1", "a b:1", "redis://a:1", "a:1,b:2", "app:hunter2@a:1"];
+        let names =
+            [":1", "::1:1", "[a]:1", "a b:1", "redis://a:1", "a:1,b:2", "app:hunter2@a:1", "app:hunter2"];
         for text in ports.into_iter().chain(names) {
             let error = Host::parse("Redis", text).unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{text}");

@@ -33,6 +33,9 @@ const IGNORED: &str = "schema currentSchema search_path client_encoding fallback
     pgbouncer supa workaround uselibpqcompat connection_limit pool_timeout statement_cache_size \
     statement-cache-capacity keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
 
+/// Options in which whitespace at the end of the URL could select another database or login.
+const FREE_TEXT: [&str; 4] = ["dbname", "options", "password", "user"];
+
 /// Options that belong to other leasehold backends, each with its PostgreSQL equivalent.
 const FOREIGN_OPTIONS: [(&str, &str); 5] = [
     ("database", "the path /DATABASE/NAMESPACE"),
@@ -79,7 +82,8 @@ impl<'a> Parameters<'a> {
 
     /// Takes an option out of the URL. The last occurrence wins.
     pub(super) fn option(&mut self, name: &str) -> Option<String> {
-        std::iter::from_fn(|| self.url.take_option(name)).last()
+        let take = if FREE_TEXT.contains(&name) { ServiceUrl::take_option } else { ServiceUrl::take_setting };
+        std::iter::from_fn(|| take(self.url, name)).last()
     }
 
     pub(super) fn variable(&self, name: &str) -> Result<Option<String>, BackendError> {
@@ -121,8 +125,7 @@ impl<'a> Parameters<'a> {
         }
 
         let names = choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-        let message = format!("{option} (or {variable}) is {value:?}, but leasehold only supports {names}");
-        Err(invalid_config(message))
+        Err(invalid_config(format!("{option} (or {variable}) must be one of {names}")))
     }
 
     /// Passes `PGCONNECT_TIMEOUT` to the coordinator, unless the URL has the option.

@@ -18,6 +18,16 @@ fn unknown_scheme_error_lists_the_known_schemes() {
 }
 
 #[test]
+fn another_programs_scheme_gets_a_suggestion() {
+    for (theirs, ours) in
+        [("zk", "zookeeper"), ("http", "etcd"), ("https", "etcds"), ("postgresql+psycopg", "postgres")]
+    {
+        let error = fails(&format!("{theirs}://localhost")).to_string();
+        assert!(error.contains(&format!("did you mean {ours}://?")), "{error}");
+    }
+}
+
+#[test]
 fn disabled_backend_error_names_the_cargo_feature() {
     for (url, feature, enabled) in [
         ("etcd://localhost", "etcd", cfg!(feature = "etcd")),
@@ -120,7 +130,7 @@ fn invalid_tls_options_are_refused_for_every_network_scheme() {
 fn password_file_and_env_are_read_when_the_url_is_parsed() {
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
-        ("password_env=LEASEHOLD_NO_SUCH_VARIABLE", "LEASEHOLD_NO_SUCH_VARIABLE"),
+        ("password_env=LEASEHOLD_NO_SUCH_VARIABLE", "password_env"),
     ] {
         let error = fails(&format!("redis://me@a?{options}"));
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{options}");

@@ -82,6 +82,8 @@ fn no_password_is_ever_shown() {
     let url = ServiceUrl::parse("etcd://me:secret@a/ns?ttl=1s").unwrap();
     assert_eq!(format!("{url} {url:?}"), "etcd://me:…@a/ns ServiceUrl(etcd://me:…@a/ns)");
     assert_eq!(ServiceUrl::parse("redis://:secret@a").unwrap().to_string(), "redis://:…@a");
+    assert_eq!(ServiceUrl::parse("redis://secret@a").unwrap().to_string(), "redis://…@a");
+    assert_eq!(ServiceUrl::parse("etcd://me:top/secret").unwrap().to_string(), "etcd://…");
 
     for bad in [
         "etcd://me:secret%FF@a",
@@ -99,6 +101,15 @@ fn no_password_is_ever_shown() {
         "redis://a:1;password=secret",
         "pg://a/shop&password=secret",
         "pg://a?password=top&secret",
+        "pg://a?password=top&secret=1",
+        "pg://a?passwordsecret=1",
+        "pg://a?secret==",
+        "pg://a?secret",
+        "pg://a?ttl=secret",
+        "pg://a?sslmode=require,password=secret",
+        "pg://a/password=secret",
+        "pg://me:x@y?secret=1@a",
+        "host=a password=secret",
     ] {
         assert!(!fails(bad).contains("secret"), "{bad}");
     }
@@ -144,12 +155,109 @@ fn url_typos_are_rejected_instead_of_changing_the_namespace() {
     for typo in ["&ttl=5s", ";ttl=5s", ",ttl=5s", " ttl=5s", "&sslmode=require?read_only=true"] {
         assert!(fails(&format!("etcd://a/prod{typo}")).contains("after a ?"), "{typo}");
     }
-    for typo in [" ", " ?ttl=5s", "?root=/app ", "?root=/app &ttl=5s"] {
+    for typo in [" /", " ?ttl=5s", "?root=/app &ttl=5s"] {
         assert!(fails(&format!("etcd://a/prod{typo}")).contains("space"), "{typo}");
     }
     for (path, name) in [("env=prod", "env=prod"), ("r&d", "r&d"), ("a&b%3Dc%20", "a&b=c ")] {
         let url = ServiceUrl::parse(&format!("etcd://me:a&b=c@a,b/{path}")).unwrap();
         assert_eq!(url.namespace().unwrap(), Some(Namespace::parse(name).unwrap()));
+    }
+}
+
+/// Reads a URL the way a backend with a `root` option and a `mode` setting would.
+fn location(text: &str) -> Result<String, BackendError> {
+    let mut url = ServiceUrl::parse(text)?;
+    let place = match url.scheme() {
+        "file" => url.take_file_path()?,
+        "sql" => url.take_segment("database")?,
+        _ => url.hosts_with_port(1)?.join(","),
+    };
+    let options = [url.take_option("root"), url.take_setting("mode")];
+
+    url.finish()?;
+    Ok(format!("{place} {options:?} {:?} {:?}", url.namespace()?, url.ttl))
+}
+
+#[test]
+fn whitespace_around_a_url_is_ignored_where_it_cannot_be_part_of_a_name() {
+    for url in [
+        "kv://a:7",
+        "kv://a/",
+        "kv://a/prod",
+        "kv://a/prod?root=/app&ttl=5s",
+        "kv://a/prod?root=/app&mode=fast",
+        "sql://a/shop/prod",
+        "file:///a.db?namespace=prod",
+    ] {
+        for (before, after) in [("", "\n"), ("", "\r\n"), (" ", " "), ("\u{feff}", "\t"), ("\n\u{a0}", "")] {
+            assert_eq!(location(&format!("{before}{url}{after}")).unwrap(), location(url).unwrap());
+        }
+    }
+}
+
+#[test]
+fn whitespace_that_could_be_part_of_a_name_is_rejected_with_its_encoding() {
+    for (url, blanks, encoding) in [
+        ("file:///a.db", "\n", "%0A"),
+        ("file://a.db", "\r\n", "%0D%0A"),
+        ("file:///a.db", " ", "%20"),
+        ("file:///a.db?namespace=prod", "\u{a0}", "%C2%A0"),
+        ("kv://a/prod?root=/app", "\r", "%0D"),
+        ("kv://a/prod", "\u{a0}", "%C2%A0"),
+        ("kv://a/prod", "\u{200b}", "%E2%80%8B"),
+        ("sql://a/shop", "\n", "%0A"),
+    ] {
+        let separator = if url.contains('?') { '&' } else { '?' };
+        for rest in [String::new(), format!("{separator}mode=fast")] {
+            let error = location(&format!("{url}{blanks}{rest}")).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("write it as {encoding}")), "{url}: {error}");
+        }
+        assert_ne!(location(&format!("{url}{encoding}")).unwrap(), location(url).unwrap());
+    }
+
+    assert!(fails("kv://a?recovery_dir=/run/app\n").contains("%0A"));
+    assert!(fails("kv://a?root=/app\r/locks").contains("%0D"));
+}
+
+#[test]
+fn a_path_after_each_host_is_rejected() {
+    for (url, encoding) in [
+        ("kv://a:1/prod,b:1/prod", "%2C"),
+        ("kv://a/prod,b", "%2C"),
+        ("kv://a/,b/", "%2C"),
+        ("kv://a/prod;b/prod", "%3B"),
+        ("kv://a/prod b/prod", "%20"),
+        ("sql://a/shop,b/shop", "%2C"),
+    ] {
+        let error = location(url).unwrap_err().to_string();
+        assert!(error.contains("write the path once") && error.ends_with(encoding), "{url}: {error}");
+    }
+
+    for (url, name) in [("kv://a/eu%2Cus", "eu,us"), ("kv://a/my team/prod", "my team/prod")] {
+        let namespace = ServiceUrl::parse(url).unwrap().namespace().unwrap();
+        assert_eq!(namespace, Some(Namespace::parse(name).unwrap()));
+    }
+    location("file:///a,b.db?namespace=eu,us").unwrap();
+}
+
+#[test]
+fn error_names_the_cause_of_a_pasting_slip() {
+    for (url, cause) in [
+        ("\"kv://a/prod\"", "in quotes"),
+        ("‘kv://a/prod’", "in quotes"),
+        ("kv://a/prod\"", "a quote"),
+        ("kv://a?root='/app'", "a quote"),
+        ("file:///a.db;", "a semicolon"),
+        ("jdbc:postgresql://a/shop", "remove jdbc:"),
+        ("host=a dbname=shop", "key=value"),
+        ("a:6379,ssl=true", "key=value"),
+        ("locks.db", "sqlite:///absolute/path"),
+        ("kv://a:1,kv://b:1", "second scheme"),
+        ("kv://a, b", "host number 2 in the URL contains whitespace"),
+        ("kv://a?root=/app,ttl=5s", "with &"),
+    ] {
+        let error = location(url).unwrap_err().to_string();
+        assert!(error.contains(cause), "{url}: {error}");
     }
 }
 
@@ -232,12 +340,13 @@ proptest! {
             [&user, &password, &path, &ttl_text, &value].map(|part| encoded(part));
         let authority = format!("{user_text}:{password_text}@{}", hosts.join(","));
         let options = format!("ttl={ttl_text}&epoch={epoch}&{name}={value_text}");
-        let url = ServiceUrl::parse(&format!("ETCD://{authority}/{path}?{options}")).unwrap();
+        let mut url = ServiceUrl::parse(&format!("ETCD://{authority}/{path}?{options}")).unwrap();
         prop_assert_eq!(url.user_and_password().unwrap(), Some((&*user, password.into())));
         prop_assert_eq!((url.scheme(), url.hosts()), ("etcd", &hosts[..]));
         prop_assert_eq!(url.namespace().unwrap(), Some(namespace));
         prop_assert_eq!((url.ttl, url.epoch), (Some(ttl), Some(epoch)));
-        prop_assert_eq!(url.backend_options, [(name, value)]);
+        prop_assert_eq!(url.take_option(&name), Some(value));
+        prop_assert!(url.finish().is_ok());
     }
 
     /// Corrupts each part in turn. The error must name the part and hide the password.
@@ -253,7 +362,7 @@ proptest! {
             ("namespace", whole("etcd", "u", &format!("{junk}//{junk}"), "")),
             ("ttl", whole("etcd", "u", "n", &format!("ttl={junk}"))),
             ("connect_timeout", whole("etcd", "u", "n", &format!("connect_timeout={junk}"))),
-            ("request_timeout", whole("etcd", "u", "n", "request_timeout")),
+            ("request_timeout", whole("etcd", "u", "n", "request_timeout=")),
             ("epoch", whole("etcd", "u", "n", &format!("epoch={junk}"))),
             ("option", whole("etcd", "u", "n", &format!("{junk}%FF=1"))),
             (junk.as_str(), whole("etcd", "u", "n", &format!("{junk}=1"))),

@@ -1,0 +1,146 @@
+//! Recognises the slips that people make when they type or paste a URL.
+//!
+//! In a malformed URL, the password could be anywhere, so these errors never quote the input.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::invalid;
+use crate::contract::backend_error::BackendError;
+
+const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '“', '”', '<', '>'];
+
+/// Returns `true` for whitespace and for the invisible characters that get copied along with text.
+pub(super) fn is_blank(c: char) -> bool {
+    c.is_whitespace() || c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+}
+
+/// Explains what `text` is, given that it doesn't start with a scheme.
+pub(super) fn missing_scheme(text: &str) -> BackendError {
+    let start = text.split("://").next().unwrap_or_default().to_ascii_lowercase();
+
+    invalid(if start.starts_with(QUOTES) {
+        "the URL is in quotes; remove them"
+    } else if start.starts_with("jdbc:") {
+        "JDBC URLs are not supported; remove jdbc: from the start of the URL"
+    } else if start.contains('=') {
+        "expected a URL, not a key=value string; write SCHEME://USER:PASSWORD@HOST:PORT/PATH?OPTION=VALUE"
+    } else if text.contains("://") {
+        "the URL's scheme must consist of letters, digits, '+', '-' and '.'"
+    } else {
+        "the URL has no scheme; try etcd://host:port or sqlite:///absolute/path"
+    })
+}
+
+/// Checks the text between the password and the options.
+pub(super) fn check_address(hosts: &str, path: &str) -> Result<(), BackendError> {
+    if hosts.ends_with(':') && path.starts_with('/') {
+        return Err(invalid("the URL has a second scheme; write one scheme, followed by HOST,HOST"));
+    }
+
+    for part in [hosts, path.trim_end_matches('/')] {
+        // Otherwise, misplaced options would become part of a name.
+        if has_option_after(part, &['&', ';', ',', ' ']) || has_credentials(part) {
+            return Err(invalid(
+                "the URL has options in its hosts or its path; put them after a ?, or write = as %3D",
+            ));
+        }
+        check_blanks(part)?;
+        check_last_character(part)?;
+    }
+    Ok(())
+}
+
+/// Checks an option that is still percent-encoded. `label` identifies it in the error.
+pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), BackendError> {
+    // These may contain quotes and lists, as in `share=x509:CN=app,OU=ops`.
+    let is_free_text = name.ends_with("password") || matches!(name, "options" | "share");
+
+    // Otherwise, this value would swallow the next option, such as `sslmode`.
+    let has_another_option = has_option_after(value, &['?', ';'])
+        || (!is_free_text && has_option_after(value, &[',', ' ']))
+        || (!name.ends_with("password") && has_credentials(value));
+    if has_another_option {
+        return Err(invalid(format!(
+            "the URL option {label} seems to contain another option; separate options with &, or \
+             write = as %3D"
+        )));
+    }
+
+    check_blanks(value)?;
+    if is_free_text { Ok(()) } else { check_last_character(value) }
+}
+
+/// Rejects a path such as the one in `a:2181/prod,b:2181/prod`, which would name one host and an
+/// odd namespace.
+pub(super) fn check_single_path(path: &str) -> Result<(), BackendError> {
+    let repeats_itself = |(first, rest): (&str, &str)| rest.ends_with(&format!("/{first}"));
+    let separator = if path.split_once(' ').is_some_and(repeats_itself) {
+        Some(" ")
+    } else {
+        path.matches([',', ';']).next()
+    };
+
+    let Some(separator) = separator else { return Ok(()) };
+    Err(invalid(format!(
+        "the URL's path seems to list more hosts; write the path once, as in HOST,HOST/PATH, or \
+         write {separator:?} as {}",
+        encoded(separator)
+    )))
+}
+
+/// Returns the error for `blanks` at the end of a name. Removing them silently is not safe, because
+/// other processes may be using the name with the blanks.
+pub(super) fn trailing_blanks(part: &str, blanks: &str) -> BackendError {
+    invalid(format!("{part} ends with {}; remove it, or write it as {}", name_of(blanks), encoded(blanks)))
+}
+
+fn check_blanks(part: &str) -> Result<(), BackendError> {
+    let blanks = &part[part.trim_end_matches(is_blank).len()..];
+    if !blanks.is_empty() {
+        return Err(trailing_blanks("part of the URL", blanks));
+    }
+
+    let Some(control) = part.matches(char::is_control).next() else { return Ok(()) };
+    let name = name_of(control);
+    Err(invalid(format!("the URL contains {name}; remove it, or write it as {}", encoded(control))))
+}
+
+/// Rejects punctuation that is left over from the text around the URL.
+fn check_last_character(part: &str) -> Result<(), BackendError> {
+    let (name, last) = match part.chars().next_back() {
+        Some(';') => ("a semicolon", ';'),
+        Some(last) if QUOTES.contains(&last) => ("a quote", last),
+        _ => return Ok(()),
+    };
+
+    let encoded = encoded(&last.to_string());
+    Err(invalid(format!("part of the URL ends with {name}; remove it, or write it as {encoded}")))
+}
+
+/// Returns `true` if a separator in `text` is followed by something like `name=value`.
+fn has_option_after(text: &str, separators: &[char]) -> bool {
+    text.split_once(separators).is_some_and(|(_, rest)| rest.contains('='))
+}
+
+/// Returns `true` if `text` has swallowed a password option or another URL's user.
+fn has_credentials(text: &str) -> bool {
+    let has_user = text.split_once("://").is_some_and(|(_, rest)| rest.contains('@'));
+    let text = text.to_ascii_lowercase();
+    has_user || ["password=", "password_file=", "password_env="].iter().any(|option| text.contains(option))
+}
+
+fn name_of(blanks: &str) -> &'static str {
+    if blanks.contains(['\r', '\n']) {
+        "a line break"
+    } else if blanks.contains('\u{a0}') {
+        "a non-breaking space"
+    } else if blanks.contains(char::is_whitespace) {
+        "whitespace"
+    } else {
+        "an invisible character"
+    }
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
