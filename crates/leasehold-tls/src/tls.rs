@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, CredentialFile, ServiceUrl};
 
+use crate::pem;
+
 /// The maximum file size. A bundle of all public CA certificates is about 200 KiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
@@ -53,17 +55,18 @@ impl Pem {
         Self::Given(pem.as_ref().into())
     }
 
-    fn open(path: &Path) -> Result<Self, BackendError> {
+    fn open(what: &str, path: &Path) -> Result<Self, BackendError> {
         CredentialFile::open(path, MAX_FILE_BYTES).map(Self::File).map_err(|error| {
-            let message = format!("cannot read {}: {error}", path.display());
+            let message = format!("cannot read {}: {error}", CredentialFile::describe(what, path));
             BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
         })
     }
 
+    /// Returns the decoded contents as of the last read.
     fn last(&self) -> Arc<[u8]> {
         match self {
-            Self::Given(pem) => pem.clone(),
-            Self::File(file) => file.last(),
+            Self::Given(content) => pem::decode_text(content),
+            Self::File(file) => pem::decode_text(&file.last()),
         }
     }
 }
@@ -114,7 +117,11 @@ impl Tls {
     /// # Errors
     /// Returns `InvalidConfig` if the file cannot be read.
     pub fn authorities_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
-        Ok(Self { authorities: Some(Pem::open(path.as_ref())?), is_pinned: false, ..self })
+        Ok(Self {
+            authorities: Some(Pem::open("the file of trusted certificates", path.as_ref())?),
+            is_pinned: false,
+            ..self
+        })
     }
 
     /// Reads server certificates from a PEM file and pins them, instead of relying on a CA.
@@ -138,8 +145,8 @@ impl Tls {
         certificates: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, BackendError> {
-        let certificates = Pem::open(certificates.as_ref())?;
-        let key = Pem::open(key.as_ref())?;
+        let certificates = Pem::open("the client certificate file", certificates.as_ref())?;
+        let key = Pem::open("the client key file", key.as_ref())?;
         Ok(Self { identity: Some((certificates, key)), ..self })
     }
 
@@ -149,7 +156,7 @@ impl Tls {
     /// Returns `InvalidConfig` if a file cannot be read, both `tls_ca` and `tls_pin` are set, or
     /// only one of `tls_cert` and `tls_key` is set.
     pub fn from_url(url: &mut ServiceUrl) -> Result<Self, BackendError> {
-        let mut tls = match (url.take_option("tls_ca"), url.take_option("tls_pin")) {
+        let mut tls = match (url.take_setting("tls_ca"), url.take_setting("tls_pin")) {
             (None, None) => Self::new(),
             (Some(authorities), None) => Self::new().authorities_file(authorities)?,
             (None, Some(certificates)) => Self::new().pinned_file(certificates)?,
@@ -159,11 +166,11 @@ impl Tls {
             }
         };
 
-        if let Some(name) = url.take_option("tls_server_name") {
+        if let Some(name) = url.take_setting("tls_server_name") {
             tls = tls.server_name(name);
         }
 
-        match (url.take_option("tls_cert"), url.take_option("tls_key")) {
+        match (url.take_setting("tls_cert"), url.take_setting("tls_key")) {
             (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
             (None, None) => Ok(tls),
             _ => {

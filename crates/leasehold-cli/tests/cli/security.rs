@@ -51,7 +51,7 @@ async fn password_does_not_appear_in_the_process_list() {
 
     let missing = output(&format!("redis://app@{}?password_env=NO_SUCH", server.endpoint()), &["ls"]).await;
     assert_eq!(missing.status.code(), Some(64));
-    assert!(text(&missing.stderr).contains("NO_SUCH"), "{}", text(&missing.stderr));
+    assert!(text(&missing.stderr).contains("password_env"), "{}", text(&missing.stderr));
 }
 
 #[tokio::test]

@@ -43,22 +43,24 @@ impl Secret {
     /// Reads a password from a file.
     ///
     /// The file is read immediately and again whenever the backend authenticates, so you can rotate
-    /// the password without a restart. A trailing `\n`, `\r` or `\r\n` is removed.
+    /// the password without a restart. It can be in UTF-8, or in UTF-16 with a byte order mark. The
+    /// mark and any line breaks at the end are removed.
     ///
     /// If the file goes missing or the service rejects the password in it, the backend falls back
     /// to the last password that was accepted. This means that the file can safely be incomplete
     /// for a moment while you rewrite it.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if the file is unreadable, empty, larger than 64 KiB or not UTF-8.
-    /// The message includes the path.
+    /// Returns `InvalidConfig` if the file is unreadable, empty, larger than 64 KiB or in another
+    /// encoding.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let path = path.as_ref();
-        let refused = |why: &str| invalid(format!("the password file {} {why}", path.display()));
+        let refused =
+            |why: &str| invalid(format!("{} {why}", CredentialFile::describe("the password file", path)));
 
         let file = CredentialFile::open(path, MAX_BYTES)
             .map_err(|error| refused(&format!("cannot be read: {error}")).with_source(error))?;
-        let first = Self::from(password_in(&file.last()).map_err(refused)?);
+        let first = Self::from(password_in_file(&file.last()).map_err(refused)?);
         Ok(Self { source: Some(Source::File(file)), ..first })
     }
 
@@ -109,26 +111,24 @@ impl Secret {
 
     /// Reads a password from an environment variable.
     ///
+    /// As with a [file](Self::from_file), a byte order mark and any line breaks at the end are
+    /// removed.
+    ///
     /// # Errors
-    /// Returns `InvalidConfig` if the variable is unset, empty or not UTF-8, or if its name is
-    /// invalid. The message includes the name.
+    /// Returns `InvalidConfig` if the variable is unset, empty or not UTF-8.
     pub fn from_env(name: impl AsRef<str>) -> Result<Self, BackendError> {
         let name = name.as_ref();
-        let refused = |why: &str| Err(invalid(format!("the password variable {name:?} {why}")));
 
-        // Such a name is invalid, and the lookup panics on some systems.
-        if name.is_empty() || name.contains(['=', '\0']) {
-            return refused("has an invalid name");
-        }
-
-        let Some(value) = std::env::var_os(name) else {
-            return refused("is not set");
+        // Looking up an invalid name panics on some systems.
+        let is_valid_name = !name.is_empty() && !name.contains(['=', '\0']);
+        let value = if is_valid_name { std::env::var_os(name) } else { None };
+        let Some(value) = value else {
+            // If a shell has expanded the variable, `name` is the password itself.
+            return Err(invalid("the password variable is not set".to_owned()));
         };
-        match value.into_string() {
-            Err(_) => refused("is not UTF-8"),
-            Ok(text) if text.is_empty() => refused("is empty"),
-            Ok(text) => Ok(Self::from(text)),
-        }
+
+        let password = value.to_str().ok_or("is not UTF-8").and_then(password_in);
+        password.map(Self::from).map_err(|why| invalid(format!("the password variable {name:?} {why}")))
     }
 
     /// Authenticates with the service by passing the current password to `attempt`.
@@ -156,7 +156,7 @@ impl Secret {
             None => accepted.clone(),
             Some(Source::File(file)) => {
                 let content = file.read().await;
-                password_in(&content).unwrap_or(&accepted).to_owned()
+                password_in_file(&content).unwrap_or_else(|_| accepted.clone())
             }
             Some(Source::Callback(callback)) => callback.password(None).await?,
         };
@@ -171,7 +171,9 @@ impl Secret {
                     *self.accepted.lock() = password;
                     return Ok(logged_in);
                 }
-                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => error,
+                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => {
+                    with_hint(error, &newest)
+                }
                 Err(error) => return Err(error),
             };
 
@@ -191,12 +193,43 @@ impl Secret {
 }
 
 /// Extracts the password from a file's contents, or explains why they are invalid.
-fn password_in(content: &[u8]) -> Result<&str, &'static str> {
-    // Discard the error, so nothing about the content can leak.
-    let text = std::str::from_utf8(content).map_err(|_| "is not UTF-8")?;
-    let text = text.strip_suffix('\n').unwrap_or(text);
-    let text = text.strip_suffix('\r').unwrap_or(text);
-    if text.is_empty() { Err("is empty") } else { Ok(text) }
+fn password_in_file(content: &[u8]) -> Result<String, &'static str> {
+    let text = CredentialFile::decode(content).ok_or("is not UTF-8; save it as UTF-8")?;
+    password_in(&text).map(str::to_owned)
+}
+
+/// Removes what editors and shells add around a password, or explains why it is invalid.
+fn password_in(text: &str) -> Result<&str, &'static str> {
+    let text = text.trim_start_matches('\u{feff}');
+
+    // Spaces on the last line that isn't blank may belong to the password.
+    let visible_len = text.trim_end().len();
+    let line_end = text[visible_len..].find(['\r', '\n']).map_or(text.len(), |at| visible_len + at);
+    let password = &text[..line_end];
+
+    if password.is_empty() {
+        Err("is empty")
+    } else if password.contains('\0') {
+        Err("has NUL characters, like UTF-16 without a byte order mark; save it as UTF-8")
+    } else {
+        Ok(password)
+    }
+}
+
+/// Points out characters in a rejected password that were probably not meant to be part of it.
+fn with_hint(refusal: BackendError, password: &str) -> BackendError {
+    let is_quoted = |quote: char| password.starts_with(quote) && password.ends_with(quote);
+    let hint = if password.contains(['\r', '\n']) {
+        "the password contains a line break"
+    } else if password.trim() != password {
+        "the password starts or ends with whitespace"
+    } else if is_quoted('"') || is_quoted('\'') {
+        "the password is in quotes"
+    } else {
+        return refusal;
+    };
+
+    refusal.reworded(refusal.kind(), format!("{} ({hint})", refusal.message()))
 }
 
 fn invalid(message: String) -> BackendError {
@@ -249,12 +282,17 @@ mod tests {
     }
 
     #[test]
-    fn from_file_strips_one_trailing_newline() {
+    fn from_file_reads_a_password_as_editors_save_it() {
         for (name, bytes, text) in [
             ("a", &b"pass word\n"[..], "pass word"),
-            ("b", b" x\n\n", " x\n"),
+            ("b", b" x \n  \n\n", " x "),
             ("c", b"y", "y"),
             ("d", b"z\r\n", "z"),
+            ("utf-8", b"\xef\xbb\xbf\xc3\xa9\r\n", "é"),
+            #[cfg(feature = "utf-16")]
+            ("utf-16le", b"\xff\xfe\xe9\0\r\0\n\0", "é"),
+            #[cfg(feature = "utf-16")]
+            ("utf-16be", b"\xfe\xff\0\xe9\0\n", "é"),
         ] {
             let path = file(name, bytes);
             assert_eq!(*Secret::from_file(&path).unwrap().accepted.lock(), text);
@@ -322,6 +360,8 @@ mod tests {
         for (name, bytes, why) in [
             ("e", &b"\n"[..], "is empty"),
             ("f", b"hunter2\xff", "not UTF-8"),
+            ("odd-length", b"\xff\xfex\0y", "not UTF-8"),
+            ("no-mark", b"x\0y\0", "byte order mark"),
             ("g", &[b'x'; 70_000], "too large"),
         ] {
             let path = file(name, bytes);
@@ -341,12 +381,29 @@ mod tests {
     }
 
     #[test]
-    fn from_env_reads_the_variable_or_names_it_in_the_error() {
+    fn a_password_in_place_of_its_file_is_not_shown() {
+        for password in ["hunter2", "/hunter2", "ab/hunter2", "/Ab+/hunter2"] {
+            let error = Secret::from_file(password).unwrap_err();
+            assert!(!format!("{error:?}").contains("hunter2"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rejection_points_out_stray_characters() {
+        for (password, hint) in [("x ", "whitespace"), ("x\ny", "line break"), ("'x'", "quotes")] {
+            let reject = async |_| Err::<(), _>(BackendError::new(BackendErrorKind::Unauthenticated, "no"));
+            let error = Secret::from(password).log_in(reject).await.unwrap_err();
+            assert!(error.to_string().contains(hint), "{error}");
+        }
+    }
+
+    #[test]
+    fn from_env_reads_the_variable_and_never_shows_an_unknown_name() {
         assert_eq!(Secret::from_env("PATH").unwrap(), std::env::var("PATH").unwrap().into());
-        for name in ["LEASEHOLD_NO_SUCH_VARIABLE", "", "a=b", "a\0b"] {
+        for name in ["hunter2", "", "hunter2=", "hunter2\0"] {
             let error = Secret::from_env(name).unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig);
-            assert!(error.to_string().contains(&format!("{name:?}")), "{error}");
+            assert_eq!(error.to_string(), "the password variable is not set");
         }
     }
 }

@@ -42,7 +42,7 @@ async fn a_password_comes_from_a_file_or_the_environment() {
 
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
-        ("password_env=LEASEHOLD_TEST_NO_SUCH", "LEASEHOLD_TEST_NO_SUCH"),
+        ("password_env=LEASEHOLD_TEST_NO_SUCH", "password_env"),
         ("password_file=/x&password_env=Y", "mutually exclusive"),
     ] {
         let error = leasehold::builder(format!("redis://app@a?{options}")).map(drop).unwrap_err();
