@@ -67,9 +67,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
 
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
+    let builder = tokio::select! {
+        builder = connection.builder(arguments.ttl, Some(&purpose)) => builder?,
+        signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
+    };
 
     // Exiting during an outage would put a supervised process into a crash loop.
-    let coordinator = connection.builder(arguments.ttl, Some(&purpose))?.connect_lazy()?;
+    let coordinator = builder.connect_lazy()?;
     warnings::print(&coordinator);
     let problems = warnings::print_problems(&coordinator, PROBLEM_DELAY);
     let service = Service::Queues(coordinator);

@@ -6,7 +6,7 @@ use leasehold::Coordinator;
 use tokio::time::Instant;
 
 use crate::connection::ConnectionArgs;
-use crate::exit::{CliError, NOT_OBTAINED};
+use crate::exit::{CliError, NOT_OBTAINED, UNAVAILABLE};
 use crate::warnings;
 
 /// Minimum timeout for connecting, even if the timeout for the lock is shorter.
@@ -40,7 +40,7 @@ impl AcquireTimeout {
         ttl: Option<Duration>,
         purpose: &str,
     ) -> Result<Coordinator, CliError> {
-        let builder = connection.builder(ttl, Some(purpose))?;
+        let builder = self.limit_reading(connection.builder(ttl, Some(purpose))).await?;
         let needs_file_timeout = matches!(self, Self::Never)
             && builder.backend_name() == "sqlite"
             && connection.parsed_url()?.connect_timeout().is_none();
@@ -55,10 +55,28 @@ impl AcquireTimeout {
         Ok(coordinator)
     }
 
-    /// Returns the time allowed for connecting, or `None` if the connect timeout applies.
+    /// Applies `--wait` to a future that reads the password and certificate files.
+    pub(crate) async fn limit_reading<T>(
+        self,
+        reading: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        let Some(budget) = self.connect_budget() else { return reading.await };
+
+        tokio::time::timeout(budget, reading).await.unwrap_or_else(|_| {
+            let budget = humantime::format_duration(budget);
+            let message = format!("a password or certificate file could not be read within {budget}");
+            Err(CliError::new(UNAVAILABLE, message))
+        })
+    }
+
+    /// Returns the time left for connecting, or `None` if the connect timeout applies.
     pub(crate) fn connect_budget(self) -> Option<Duration> {
         match self {
-            Self::After(wait) => Some(wait.timeout.max(MIN_CONNECT_TIMEOUT)),
+            Self::After(wait) => {
+                // Whole seconds keep the limit readable in error messages.
+                let spent = Duration::from_secs(wait.started.elapsed().as_secs());
+                Some(wait.timeout.saturating_sub(spent).max(MIN_CONNECT_TIMEOUT))
+            }
             Self::Immediate | Self::Never => None,
         }
     }

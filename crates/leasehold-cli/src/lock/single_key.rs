@@ -6,7 +6,7 @@ use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::connection::ConnectionArgs;
+use crate::connection::{ConnectionArgs, read_credentials};
 use crate::exit::CliError;
 use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::target::LockTarget;
@@ -21,7 +21,11 @@ pub(crate) async fn connect(
     ttl: Option<Duration>,
     timeout: AcquireTimeout,
 ) -> Result<SingleKeyLock, CliError> {
-    let mut builder = SingleKeyClient::from_url(connection.url()?)?;
+    let is_read_only = connection.parsed_url()?.is_read_only();
+    let url = connection.url()?.to_owned();
+    let builder = timeout.limit_reading(read_credentials(move || SingleKeyClient::from_url(url))).await?;
+
+    let mut builder = builder.read_only(is_read_only);
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }

@@ -16,7 +16,7 @@ const UNREACHABLE_URL: &str = "redis://127.0.0.1:1";
 async fn invalid_urls_and_arguments_exit_64_with_one_line() {
     let cases: &[(&str, &[&str], &str)] = &[
         ("", &["who", "a"], "LEASEHOLD_URL"),
-        ("memory:", &["run", "a", "--", "true"], "one process"),
+        (" Memory://a\n", &["run", "a", "--", "true"], "one process"),
         ("etdc://127.0.0.1:1", &["who", "a"], "did you mean etcd://"),
         ("zokeeper://127.0.0.1:1", &["ls"], "did you mean zookeeper://"),
         ("Redsi://127.0.0.1:1", &["doctor"], "did you mean redis://"),

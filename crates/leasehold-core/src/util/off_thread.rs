@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 ///
 /// # Cancel safety
 /// If the future is dropped, the call runs to completion and its result is discarded.
-pub(crate) async fn off_thread<T: Send + 'static>(
+pub async fn off_thread<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (done, result) = oneshot::channel();

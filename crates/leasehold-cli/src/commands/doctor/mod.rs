@@ -83,7 +83,7 @@ async fn run_checks(
     sessions: &mut Sessions,
     findings: &mut Findings,
 ) -> CliResult {
-    let builder = connection.without_setup()?.builder(ttl, Some("leasehold doctor"))?;
+    let builder = connection.without_setup()?.builder(ttl, Some("leasehold doctor")).await?;
 
     // The server reports matter most when no session can be opened.
     let servers = builder.clone().server_reports().await;
