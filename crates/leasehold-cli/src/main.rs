@@ -8,6 +8,7 @@ mod contender;
 mod denials;
 mod exit;
 mod lock;
+mod misplaced_secret;
 mod occurrence;
 mod output;
 mod period;

@@ -1,0 +1,94 @@
+//! Keeps a password or key that is in the wrong place on the command line out of error messages,
+//! which end up in cron's mail and in CI logs.
+
+use clap::ArgMatches;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use leasehold::Connector;
+
+use crate::exit::CliError;
+
+pub(crate) const STRAY_URL: &str =
+    "unexpected URL among the arguments; put it in LEASEHOLD_URL, or in quotes after --url";
+
+/// The arguments that may contain URLs.
+const URL_ARGUMENTS: [&str; 3] = ["url", "value", "command"];
+
+/// The length of the shortest private key in Base64.
+const MIN_KEY_CHARS: usize = 64;
+
+/// Rejects a connection string in place of a name or another argument, where it would be printed
+/// and even stored.
+pub(crate) fn check(matches: &ArgMatches) -> Result<(), CliError> {
+    let ids = matches.ids().map(clap::Id::as_str).filter(|id| !URL_ARGUMENTS.contains(id));
+    let mut values = ids.filter_map(|id| matches.get_raw(id)).flatten();
+    if values.any(|value| is_connection_string(&value.to_string_lossy())) {
+        return Err(CliError::usage(STRAY_URL));
+    }
+
+    // Errors quote the program, but never its arguments.
+    let program = matches.try_get_raw("command").ok().flatten().and_then(|mut words| words.next());
+    if program.is_some_and(|program| is_connection_string(&program.to_string_lossy())) {
+        return Err(CliError::usage(
+            "the program's name contains a URL or a password; pass its arguments as separate words, \
+             or run the command line with sh -c",
+        ));
+    }
+
+    match matches.subcommand() {
+        Some((_, matches)) => check(matches),
+        None => Ok(()),
+    }
+}
+
+/// Returns `true` if `text` has a password option, or is a supported service's URL that may have a
+/// password. Other URLs are valid lock names.
+fn is_connection_string(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let is_of_service = |scheme| text.contains(&format!("{scheme}://"));
+
+    // A password follows a colon or precedes an `@`, whereas a port is a number.
+    let is_no_port =
+        |rest: &str| rest.split(['/', ',', '?']).next().is_some_and(|port| port.parse::<u16>().is_err());
+    let may_have_password = text.contains('@') || text.split(':').skip(2).any(is_no_port);
+    text.contains("password=") || (may_have_password && Connector::new().schemes().any(is_of_service))
+}
+
+/// Returns `true` if clap has rejected a URL that was not the value of `--url`.
+pub(crate) fn is_about_stray_url(error: &clap::Error) -> bool {
+    rejected_word(error).is_some_and(|(_, word)| word.contains("://"))
+}
+
+/// Replaces the argument that `error` quotes with an ellipsis, unless it is a plain word.
+pub(crate) fn conceal(error: &mut clap::Error) {
+    let Some((kind, word)) = rejected_word(error) else { return };
+    let is_of_url = matches!(
+        error.get(ContextKind::InvalidArg),
+        Some(ContextValue::String(option)) if kind == ContextKind::InvalidValue && option.starts_with("--url")
+    );
+    if word.is_empty() || (is_plain(word) && !is_of_url) {
+        return;
+    }
+
+    error.insert(kind, ContextValue::String("…".to_owned()));
+    // The tips repeat the argument.
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(Vec::new()));
+}
+
+/// Returns the part of the command line that `error` quotes.
+fn rejected_word(error: &clap::Error) -> Option<(ContextKind, &str)> {
+    let kind = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+        _ => ContextKind::InvalidValue,
+    };
+
+    match error.get(kind)? {
+        ContextValue::String(word) => Some((kind, word)),
+        _ => None,
+    }
+}
+
+/// Returns `true` if `word` can't be a key or contain the password of a URL or connection string.
+fn is_plain(word: &str) -> bool {
+    word.len() < MIN_KEY_CHARS && word.chars().all(|c| c.is_alphanumeric() || "-_./".contains(c))
+}
