@@ -238,6 +238,7 @@ impl Layout {
         Ok(Lease {
             revision: metadata.revision()?,
             written_at: metadata.written_at(),
+            is_edited: metadata.is_edited(),
             owner: owner.filter(is_ours),
             name: metadata.name,
             uid: metadata.uid,

@@ -5,8 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold_core::Bytes;
-use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Entry, Mode};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, Entry, Mode,
+};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::Result;
 
@@ -42,6 +45,16 @@ pub(crate) struct Metadata {
 struct ManagedFields {
     manager: Option<String>,
     time: Option<String>,
+    /// The fields that this manager was the last to change.
+    #[serde(default, rename = "fieldsV1")]
+    fields: Value,
+}
+
+impl ManagedFields {
+    /// The field manager's name is derived from the user agent.
+    fn is_ours(&self) -> bool {
+        self.manager.as_deref() == Some("leasehold")
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -65,12 +78,17 @@ impl Metadata {
             .with_remedy(kind, "use an API server that stores its data in etcd"))
     }
 
-    /// Returns the server's timestamp for leasehold's last write. The field manager's name is
-    /// derived from the user agent.
+    /// Returns the server's timestamp for leasehold's last write.
     pub(crate) fn written_at(&self) -> Option<SystemTime> {
-        let ours = self.managed_fields.iter().filter(|fields| fields.manager.as_deref() == Some("leasehold"));
+        let ours = self.managed_fields.iter().filter(|fields| fields.is_ours());
         let times = ours.filter_map(|fields| fields.time.as_deref());
         times.filter_map(|time| humantime::parse_rfc3339(time).ok()).max()
+    }
+
+    /// Returns `true` if another program has set one of leasehold's labels or annotations.
+    pub(crate) fn is_edited(&self) -> bool {
+        let mut others = self.managed_fields.iter().filter(|fields| !fields.is_ours());
+        others.any(|other| other.fields.to_string().contains("f:leasehold/"))
     }
 }
 
@@ -84,6 +102,8 @@ pub(crate) struct Lease {
     pub(crate) record: Option<Record>,
     /// `true` if the Lease was deleted and only remains because of another program's finalizer.
     pub(crate) is_deleted: bool,
+    /// `true` if another program has set one of leasehold's labels or annotations.
+    pub(crate) is_edited: bool,
     /// The name of the session that this Lease's lifetime is tied to.
     pub(crate) owner: Option<String>,
     pub(crate) written_at: Option<SystemTime>,
@@ -203,6 +223,15 @@ impl Lease {
         Some(Contender { attempt: *attempt, position, mode: *mode })
     }
 
+    /// Returns `true` if this entry's mode is compatible with the entries ahead of it in `queue`.
+    pub(crate) fn is_admitted_by<'a>(&self, queue: impl Iterator<Item = &'a Lease>) -> bool {
+        let Some(own) = self.contender() else { return false };
+
+        let all = queue.filter_map(Lease::contender);
+        let ahead = all.filter(|other| other.position < own.position && other.attempt != own.attempt);
+        ahead.collect::<Contenders>().admits(own.mode)
+    }
+
     pub(crate) fn entry(&self) -> Option<Entry> {
         let Contender { attempt, position: order, mode } = self.contender()?;
         Some(Entry {
@@ -220,6 +249,10 @@ impl Lease {
         let stamp = Some(Stamp { order: self.contender()?.position, uid: self.uid.clone() });
         Some(EntryRecord { stamp, version: Some(self.version()), ..self.entry_record()?.clone() })
     }
+}
+
+pub(crate) fn contenders<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Contenders {
+    leases.into_iter().filter_map(Lease::contender).collect()
 }
 
 /// Bytes that are stored in base64.

@@ -3,21 +3,16 @@
 //! # Implementation
 //!
 //! 1. The [`Cache::follow`] task is the only writer of the Leases in the [`State`]. It applies a
-//!    listing, and then the events above the listing's revision. The state is therefore always the
-//!    server's state at some revision.
+//!    listing, and then the events above the listing's revision. Unless the watch skips events,
+//!    the state is therefore the server's state at some revision. No grant relies on that.
 //! 2. Each new watch starts with a listing. This means that no history is needed, and that it is
 //!    fine for the revision to go backwards after a restore.
 //! 3. An operation only returns once the state has caught up with the server's reply. If that takes
 //!    too long, the watch is replaced. Renewals are awaited in the same way, which detects a dead
 //!    watch.
-//! 4. A missed entry would let a later entry be granted, so the next enqueue lists again whenever
-//!    the watch has been silent or has just been opened. If only etcd was restored, a new watch
-//!    replays the forgotten events and skips the new events with the same revisions. In that case,
-//!    every enqueue lists until a listing has passed these revisions. Otherwise an enqueue doesn't
-//!    need to list.
-//! 5. Listings are numbered when they are sent. A caller waits for the next number, so it gets a
+//! 4. Listings are numbered when they are sent. A caller waits for the next number, so it gets a
 //!    state newer than its call, and concurrent callers share a request.
-//! 6. A waiter registers with `changed` before it checks. A dropped waiter leaves at most a request
+//! 5. A waiter registers with `changed` before it checks. A dropped waiter leaves at most a request
 //!    for a listing.
 
 mod state;
@@ -38,9 +33,6 @@ use crate::lease::Lease;
 /// How long to wait for an event that the server must have sent.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
-/// How long the watch can be silent before we suspect that it has missed events.
-const MAX_SILENCE: Duration = Duration::from_millis(250);
-
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -60,8 +52,6 @@ struct Progress {
     sent: u64,
     applied: u64,
     wants_new_watch: bool,
-    heard_at: Option<Instant>,
-    may_have_gap: bool,
     /// The error of the last listing.
     failure: Option<BackendError>,
 }
@@ -135,13 +125,6 @@ impl Cache {
         self.catch_up(call, is_shown).await
     }
 
-    /// Lists again if the watch may have skipped events since the last listing.
-    pub(crate) async fn close_gaps(&self, call: &Call<'_>) -> Result<()> {
-        let may_have_gap = self.progress.lock().may_have_gap;
-        let is_restored = self.state.lock().pre_restore_revision.is_some();
-        if may_have_gap || is_restored { self.refresh(call).await } else { Ok(()) }
-    }
-
     /// Fetches a new listing and replaces the watch.
     pub(crate) async fn restart(&self, call: &Call<'_>) -> Result<()> {
         self.progress.lock().wants_new_watch = true;
@@ -174,7 +157,6 @@ impl Cache {
         self.list(call, layout).await?;
 
         self.progress.lock().wants_new_watch = false;
-        self.progress.lock().may_have_gap = true;
         self.state.lock().register_signals.send_all();
 
         call.watch(&layout.select_all(), self.revision()).await
@@ -202,8 +184,6 @@ impl Cache {
 
         let mut progress = self.progress.lock();
         progress.applied = progress.sent;
-        progress.heard_at = Some(Instant::now());
-        progress.may_have_gap = false;
         Ok(())
     }
 
@@ -269,14 +249,6 @@ impl Cache {
     }
 
     fn apply(&self, layout: &Layout, events: Vec<Event>) -> Result<()> {
-        {
-            // Do this first, so that an enqueue that sees its event also sees the silence that
-            // preceded it.
-            let mut progress = self.progress.lock();
-            let heard_at = progress.heard_at.replace(Instant::now());
-            progress.may_have_gap |= heard_at.is_none_or(|at| at.elapsed() > MAX_SILENCE);
-        }
-
         for event in events {
             let lease = match event {
                 Event::Modified(object) => layout.decode(object)?,

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
-use leasehold_core::backend::{Contenders, MAX_SESSION_TIME};
+use leasehold_core::backend::MAX_SESSION_TIME;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -79,9 +79,6 @@ impl Signals {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) revision: u64,
-    /// The highest revision seen before the revisions went backwards, or `None` once a listing has
-    /// passed it.
-    pub(super) pre_restore_revision: Option<u64>,
     /// The sessions, keyed by Lease name.
     pub(crate) sessions: HashMap<String, SeenSession>,
     /// The entries, the tombstones and the damaged Leases with an owner, by name.
@@ -114,12 +111,7 @@ impl State {
 
     /// Returns `true` if an entry's mode is compatible with the entries ahead of it.
     pub(crate) fn admits(&self, lease: &Lease) -> bool {
-        let Some(record) = lease.entry_record() else { return false };
-        let Some(own) = lease.contender() else { return false };
-
-        let all = self.entries(&record.path).filter_map(Lease::contender);
-        let ahead = all.filter(|other| other.position < own.position && other.attempt != own.attempt);
-        ahead.collect::<Contenders>().admits(own.mode)
+        lease.entry_record().is_some_and(|record| lease.is_admitted_by(self.entries(&record.path)))
     }
 
     /// Replaces the state with a listing at `revision`.
@@ -129,7 +121,6 @@ impl State {
             self.record_if_reappeared(lease);
         }
         self.reappeared.retain(|uid| leases.iter().any(|lease| lease.uid == *uid));
-        self.update_pre_restore_revision(revision);
 
         let old_sessions = std::mem::take(&mut self.sessions);
         self.revision = revision;
@@ -187,10 +178,11 @@ impl State {
         self.insert(lease, Duration::ZERO);
     }
 
-    /// Records that an entry has reappeared if it predates this state but is missing from it.
+    /// Records that an entry has reappeared if it predates this state but is missing from it. An
+    /// entry that no other program has edited can only be missing because the watch skipped it.
     fn record_if_reappeared(&mut self, lease: &Lease) {
         let Some(entry) = lease.contender() else { return };
-        if lease.is_deleted || self.pre_restore_revision.is_some() {
+        if lease.is_deleted || !lease.is_edited {
             return;
         }
 
@@ -204,16 +196,6 @@ impl State {
 
     fn has_entry(&self, name: &str) -> bool {
         self.owned.get(name).is_some_and(|lease| lease.entry_record().is_some())
-    }
-
-    /// Records whether a listing's revision has gone backwards or has passed the pre-restore
-    /// revisions.
-    fn update_pre_restore_revision(&mut self, listed_revision: u64) {
-        if listed_revision < self.revision {
-            self.pre_restore_revision = self.pre_restore_revision.max(Some(self.revision));
-        } else if self.pre_restore_revision.is_some_and(|forgotten| listed_revision > forgotten) {
-            self.pre_restore_revision = None;
-        }
     }
 
     /// Adds a session that was renewed `age` ago, or a Lease with an owner. Ignores all others.

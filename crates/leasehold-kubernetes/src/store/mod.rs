@@ -4,6 +4,7 @@
 mod entries;
 mod expiry;
 pub(crate) mod leftovers;
+mod listings;
 pub(crate) mod reader;
 mod registers;
 mod session;
@@ -162,12 +163,13 @@ impl Store for KubernetesStore {
         self.session.pending_expiry(queue, mode)
     }
 
-    fn confirm_grant<'a>(
-        &'a self,
-        _queue: &'a KeyPath,
-        _attempt: AttemptId,
-    ) -> Option<GrantConfirmation<'a>> {
-        None
+    fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
+        let was_admitted = self.session.listings.admitted.lock().remove(&attempt);
+        if was_admitted {
+            return None;
+        }
+
+        Some(Box::pin(self.session.list_for_grant(queue)))
     }
 
     fn watch_queue(

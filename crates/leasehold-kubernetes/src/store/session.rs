@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::expiry::remove_all;
 use super::leftovers::{FirstSeen, is_marked};
+use super::listings::Listings;
 use crate::Result;
 use crate::cache::{Cache, State};
 use crate::connection::{Api, Call, Watch};
@@ -34,6 +35,7 @@ pub(super) struct LeaseSession {
     pub(super) api: Api,
     pub(super) layout: Layout,
     pub(super) cache: Cache,
+    pub(super) listings: Listings,
     pub(super) ttl: Duration,
     /// Prevents this session's sweeps from sending duplicate requests.
     pub(super) sweeping: tokio::sync::Mutex<()>,
@@ -60,6 +62,7 @@ impl LeaseSession {
             first_seen,
             layout: Layout::new(&options.namespace, &new.id),
             cache: Cache::default(),
+            listings: Listings::default(),
             ttl: new.ttl,
             sweeping: Default::default(),
             // Time out before the core does, so the error names the server.

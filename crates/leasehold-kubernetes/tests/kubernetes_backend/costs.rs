@@ -5,9 +5,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
+fn lists_queue(request: &str) -> bool {
+    request.starts_with("GET") && request.contains("leasehold%2Fparent")
+}
+
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn an_uncontended_lock_costs_one_create_one_patch_and_one_delete() {
+async fn an_uncontended_lock_costs_one_create_one_patch_one_listing_and_one_delete() {
     let fixture = Fixture::new().await;
     let coordinator = fixture.connect(fixture.via_gateway(), HOUR).await;
     fixture.gateway.take_requests();
@@ -15,11 +19,13 @@ async fn an_uncontended_lock_costs_one_create_one_patch_and_one_delete() {
         coordinator.mutex(name.to_string()).lock().await.unwrap().release().await.unwrap()
     }))
     .await;
-    // If the machine stalls, the watch appears to have gone silent, which triggers a listing.
+
+    // If the machine stalls, the watch is replaced, which lists the whole prefix.
     let mut requests = fixture.gateway.take_requests();
-    requests.retain(|line| !line.contains("labelSelector"));
+    requests.retain(|line| lists_queue(line) || !line.contains("labelSelector"));
     let count = |method| requests.iter().filter(|line| line.starts_with(method)).count();
-    assert_eq!(["POST", "PATCH", "DELETE", "GET"].map(count), [20, 20, 20, 0], "{requests:#?}");
+    assert_eq!(["POST", "PATCH", "DELETE", "GET"].map(count), [20; 4], "{requests:#?}");
+    assert_eq!(requests.iter().filter(|line| lists_queue(line)).count(), 20, "{requests:#?}");
 }
 
 #[tokio::test]
@@ -43,9 +49,10 @@ async fn a_waiter_neither_polls_nor_reads_from_the_api_server_cache() {
     guard.release().await.unwrap();
     let _guard = granted(waiting).await;
 
-    // The queue is only listed to report a long wait: after 10 s, 20 s, 40 s and so on.
+    // The queue is listed to confirm the grant, and to report a long wait: after 10 s, 20 s, 40 s
+    // and so on.
     let requests = fixture.gateway.take_requests();
     let reports = 1 + (began.elapsed().as_secs() / 10).ilog2() as usize;
-    let lists_queue = |line: &String| line.starts_with("GET") && line.contains("leasehold%2Fparent");
-    assert!(requests.len() <= reports && requests.iter().all(lists_queue), "{requests:#?}");
+    assert!(requests.len() <= 1 + reports, "{requests:#?}");
+    assert!(requests.iter().all(|line| lists_queue(line)), "{requests:#?}");
 }

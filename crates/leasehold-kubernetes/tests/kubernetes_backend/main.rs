@@ -11,4 +11,5 @@ mod external_edits;
 mod failing_log;
 mod fixture;
 mod guarded_writes;
+mod lost_events;
 mod reverse_proxy;
