@@ -11,8 +11,8 @@
 //!    files it originally opened. A session is therefore only valid while all three names still
 //!    refer to those files.
 //! 4. A deleted or replaced database leaves its log behind. That log would corrupt the next
-//!    database, so it is removed on open. A lock on the sessions directory ensures that connections
-//!    open one at a time.
+//!    database, so it is [recognised](log_origin) and removed on open. A lock on the sessions
+//!    directory ensures that connections open one at a time.
 //! 5. The write lock lives in the index, which all connections in a process share. If the index is
 //!    deleted, a new connection must therefore wait until the older ones have closed. Connections
 //!    in other processes are detected through their shared `flock` on the log.
@@ -21,6 +21,7 @@
 //!    A long read by another program makes that impossible, in which case the writer soon gives up
 //!    until the log has grown further.
 
+use std::fs::TryLockError::WouldBlock;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -38,6 +39,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use rustix::fs::Access;
 
 use super::location;
+use super::log_origin::{self, LogOrigin};
 use super::session_files::SessionFiles;
 use crate::error::{DAMAGED, Failure, Result};
 
@@ -153,7 +155,7 @@ impl DatabaseFile {
         };
         match *file.identity {
             [Some(main), Some(log), Some(_)] if Some(main) == found_id => {
-                file.sessions.record_log(log, main)?;
+                log_origin::record_identities(&file.sessions, log, main)?;
             }
             _ => return Err(Failure::Busy),
         }
@@ -194,7 +196,8 @@ impl DatabaseFile {
         }
     }
 
-    /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
+    /// Checks that the file has not been deleted, replaced or overwritten with foreign data, and
+    /// records any new checkpoint.
     pub(super) fn check_not_replaced(&mut self) -> Result<()> {
         let main = self.paths[MAIN].metadata().map_err(|_| Failure::SessionEnded)?;
         let present = self.paths.each_ref().map(|path| FileId::at(path));
@@ -208,6 +211,9 @@ impl DatabaseFile {
             if !has_our_header {
                 return Err(Failure::SessionEnded);
             }
+
+            // A full disk must not stop renewals.
+            let _ = log_origin::record_checkpoint(&self.sessions, &self.paths[MAIN]);
         }
 
         self.checked_at = modified;
@@ -326,12 +332,17 @@ fn create_if_missing(path: &Path) -> Result<()> {
     }
 }
 
-/// Reads the header. With `immutable`, SQLite doesn't take locks, run recovery or create files.
-fn is_ours(path: &Path) -> Result<bool> {
+/// Opens the database without its log. SQLite doesn't take locks, run recovery or create files.
+pub(super) fn connect_immutable(path: &Path) -> Result<Connection> {
     let connection = connect_read_only(path, "immutable=1")?;
     // Tolerates a header that a checkpoint has written before the last page.
     connection.execute_batch("PRAGMA writable_schema = ON")?;
+    Ok(connection)
+}
 
+/// Reads the header.
+fn is_ours(path: &Path) -> Result<bool> {
+    let connection = connect_immutable(path)?;
     let id = connection.query_row("PRAGMA application_id", [], |row| row.get::<_, i64>(0));
     match id {
         Ok(id) => Ok(id == APPLICATION_ID),
@@ -340,18 +351,22 @@ fn is_ours(path: &Path) -> Result<bool> {
     }
 }
 
-/// A log that was copied along with its database is a different file, so it is kept.
 fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
     let is_empty = main.metadata()?.len() == 0;
-    let main = FileId::at(main).ok_or(Failure::Busy)?;
+    let main_id = FileId::at(main).ok_or(Failure::Busy)?;
     // A reader may have left an empty log.
     let is_of_a_reader =
         !index.exists() && log.metadata().is_ok_and(|log| log.len() == 0 && !sessions.is_trusted(&log));
-    let is_stale = |log| is_empty || is_of_a_reader || sessions.is_log_of_another_file(log, main);
-    if let Some(log) = FileId::at(log)
-        && !is_stale(log)
-    {
-        return Ok(());
+    if let Some(log_id) = FileId::at(log) {
+        let is_foreign = match LogOrigin::find(sessions, log_id, main_id, main) {
+            LogOrigin::ThisFile => false,
+            // A connection to the original would copy the log's commits into the wrong file.
+            LogOrigin::OriginalOfThisFile => matches!(open_log(log)?.try_lock(), Err(WouldBlock)),
+            LogOrigin::AnotherDatabase => true,
+        };
+        if !is_empty && !is_of_a_reader && !is_foreign {
+            return Ok(());
+        }
     }
 
     for path in [index, log] {

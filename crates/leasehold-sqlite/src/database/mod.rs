@@ -15,6 +15,7 @@
 
 mod file;
 pub(crate) mod location;
+mod log_origin;
 mod session_files;
 pub(crate) mod snapshot;
 mod transaction;

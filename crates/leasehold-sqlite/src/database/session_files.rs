@@ -22,10 +22,7 @@ use rustix::process::geteuid;
 
 use crate::error::{Failure, Result};
 
-/// The file that records the most recent log and the database it belongs to.
-const LOG_RECORD: &str = "log";
-
-/// The maximum number of bytes to read from the [`LOG_RECORD`].
+/// The maximum number of bytes to read from a record.
 const MAX_RECORD_BYTES: u64 = 200;
 
 /// The number of hexadecimal digits in the ID of a session.
@@ -106,25 +103,20 @@ impl SessionFiles {
         Ok(directory)
     }
 
-    pub(super) fn record_log(&self, log: FileId, database: FileId) -> Result<()> {
-        let path = self.directory.join(LOG_RECORD);
-        let record = format!("{log} {database}");
-        if self.recorded_log() != record {
+    /// Replaces the content of the small file `name`, unless it is up to date.
+    pub(super) fn write_record(&self, name: &str, record: &str) -> Result<()> {
+        let path = self.directory.join(name);
+        if self.read_record(name) != record {
             let _ = fs::remove_file(&path);
             self.create(&path)?.write_all(record.as_bytes())?;
         }
         Ok(())
     }
 
-    pub(super) fn is_log_of_another_file(&self, log: FileId, database: FileId) -> bool {
-        let record = self.recorded_log();
-        let Some(recorded_database) = record.strip_prefix(&format!("{log} ")) else { return false };
-        recorded_database != database.to_string()
-    }
-
-    fn recorded_log(&self) -> String {
+    /// Returns an empty string if the record can't be read.
+    pub(super) fn read_record(&self, name: &str) -> String {
         let mut record = String::new();
-        let file = open(&self.directory.join(LOG_RECORD), OFlags::RDONLY);
+        let file = open(&self.directory.join(name), OFlags::RDONLY);
         if let Ok(file) = file {
             let _ = file.take(MAX_RECORD_BYTES).read_to_string(&mut record);
         }

@@ -25,6 +25,7 @@ use leasehold_core::backend::file_lock::FileId;
 
 use super::file::{INDEX, LOG, check_ours, connect_read_only, has_tables, register_open, with_suffix};
 use super::location;
+use super::log_origin::LogOrigin;
 use super::session_files::SessionFiles;
 use super::transaction::Transaction;
 use crate::error::{Failure, Result};
@@ -53,7 +54,7 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
     let paths = ["", "-wal", "-shm"].map(|suffix| with_suffix(&real, suffix));
     let before = register_open(&paths);
 
-    let is_current = |log| !sessions.is_log_of_another_file(log, database_id);
+    let is_current = |log| LogOrigin::find(sessions, log, database_id, &real) != LogOrigin::AnotherDatabase;
     let is_in_use = || before[INDEX].is_some() || paths[LOG].metadata().is_ok_and(|log| log.len() > 0);
     let has_log = before[LOG].is_some_and(is_current) && is_in_use();
     let may_write = location::check_file(&real, Access::WRITE_OK).is_ok();

@@ -151,7 +151,7 @@ async fn concurrent_database_creation_leaves_no_stray_files() {
     .await;
     dir.connect().await.shutdown(TEST_TIMEOUT).await.unwrap();
     assert_eq!(dir.contents().len(), 2, "the database and the directory");
-    assert_eq!(fs::read_dir(dir.path("locks.db-sessions")).unwrap().count(), 1, "the record of the log");
+    assert_eq!(fs::read_dir(dir.path("locks.db-sessions")).unwrap().count(), 2, "the records about the log");
 }
 
 #[tokio::test]

@@ -107,6 +107,66 @@ async fn a_copied_directory_keeps_the_commits_in_its_wal() {
     drop(soon(coordinator.mutex("a").lock()).await.unwrap());
 }
 
+/// Kills a process whose write to the register `r` is only in the log.
+async fn crash_after_write(dir: &TestDir) {
+    let (mut holder, _) = dir.holder(LONG_TTL).await;
+    holder.request("write", "written").await;
+    holder.kill().await;
+}
+
+/// Returns whether the register `name` exists, on which a reader and a session must agree.
+async fn has_register(dir: &TestDir, name: &str) -> bool {
+    let reader = leasehold::builder(dir.url(LONG_TTL)).unwrap().read_only(true).connect().await.unwrap();
+    let before_session = reader.register(name).read().await.unwrap();
+
+    let value = dir.connect().await.register(name).read().await.unwrap();
+    assert_eq!(before_session, value);
+    value.is_some()
+}
+
+/// overlayfs makes such a copy when the mode or time of a file in an image layer changes.
+#[tokio::test]
+async fn a_database_that_is_copied_in_place_keeps_the_commits_in_its_wal() {
+    for copy in ["cp -p", "cp"] {
+        for dir in [TestDir::new(), dir_with_backup().await] {
+            crash_after_write(&dir).await;
+
+            shell(&dir, &format!("{copy} locks.db copy.db; mv copy.db locks.db"));
+
+            assert!(has_register(&dir, "r").await, "{copy}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_after_a_checkpoint_keeps_the_later_commits() {
+    let dir = TestDir::new();
+    let (mut holder, _) = dir.holder(LONG_TTL).await;
+    shell(&dir, "sqlite3 -cmd '.timeout 60000' locks.db 'PRAGMA wal_checkpoint(TRUNCATE)'");
+    holder.request("write", "written").await;
+    holder.kill().await;
+
+    shell(&dir, "cp locks.db copy.db; mv copy.db locks.db");
+
+    assert!(has_register(&dir, "r").await);
+}
+
+#[tokio::test]
+async fn a_crashed_process_leaves_no_commits_in_a_backup_or_another_database() {
+    for source in ["backup.db", "rebuilt.db", "newer/locks.db"] {
+        let dir = dir_with_backup().await;
+        dir.create().await;
+        shell(&dir, r#"sqlite3 locks.db "VACUUM INTO 'rebuilt.db'""#);
+        crash_after_write(&dir).await;
+        let newer = dir_with_backup().await;
+
+        shell(&dir, &format!("ln -s {} newer; rm locks.db; cp {source} locks.db", newer.0.path().display()));
+
+        assert!(!has_register(&dir, "r").await, "{source}");
+        assert!(has_register(&dir, "kept").await, "{source}");
+    }
+}
+
 #[tokio::test]
 async fn tokens_keep_increasing_after_an_online_restore() {
     let dir = TestDir::new();

@@ -87,7 +87,7 @@ impl Service for SqliteService {
         let files =
             std::fs::read_dir(self.path.with_extension("db-sessions")).map_err(|error| error.to_string())?;
         let files = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned());
-        Ok(files.filter(|name| name != "log").chain(self.query(ROWS)?).collect())
+        Ok(files.filter(|name| name != "log" && name != "checkpoint").chain(self.query(ROWS)?).collect())
     }
 
     async fn watches(&self) -> Vec<String> {
