@@ -11,7 +11,10 @@ use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::doctor_smoke_test::query;
 use crate::fixture::{BINARY, output, spawn_holder, status, text};
@@ -22,6 +25,7 @@ const CLIENT_AUTHENTICATION: &str = "
     hostssl all encrypted all trust
     hostnossl all plain all trust
     host all certified,encrypted,plain all reject
+    host all cleartext,mistyped all password
     host all scram all scram-sha-256
     host all all all trust";
 
@@ -76,7 +80,7 @@ impl Fixture {
         let options =
             settings.split(' ').fold(ServerOptions::default(), |all, next| all.arg(format!("--{next}")));
         let server = PostgresServer::start(options).await;
-        let roles = ["shop", "certified", "encrypted", "plain", "scram"];
+        let roles = ["shop", "certified", "encrypted", "plain", "cleartext", "scram"];
         let roles = roles.map(|role| format!("CREATE ROLE {role} LOGIN SUPERUSER PASSWORD 'p@ss';"));
         query(&server, &roles.concat()).await;
         query(&server, "CREATE DATABASE shop").await;
@@ -143,6 +147,58 @@ async fn two_users_of_a_database_share_its_locks() {
     let names = "SELECT DISTINCT application_name FROM pg_stat_activity WHERE usename = 'shop' ORDER BY 1";
     let (_named, _) = spawn_holder(&url("shop", "shop?application_name=cron"), "y", &[]).await;
     assert_eq!(query(&fixture.servers[0], names).await, ["cron", "leasehold"]);
+}
+
+/// Forwards connections to `server`, and reports whether each one starts by asking for TLS.
+async fn relay_to(server: String, listener: TcpListener, asks_for_tls: UnboundedSender<bool>) {
+    const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+    while let Ok((mut client, _)) = listener.accept().await {
+        let mut start = [0; SSL_REQUEST.len()];
+        let Ok(_) = client.read_exact(&mut start).await else { continue };
+        asks_for_tls.send(start == SSL_REQUEST).unwrap();
+
+        let mut upstream = TcpStream::connect(&server).await.unwrap();
+        upstream.write_all(&start).await.unwrap();
+        tokio::spawn(async move { copy_bidirectional(&mut client, &mut upstream).await });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tls_is_only_given_up_if_pg_hba_conf_refuses_it() {
+    let mut fixture = Fixture::new();
+    let authority = Authority::new("ca");
+    let stranger = Authority::new("stranger");
+    fixture.write("ca.crt", &authority.pem);
+    fixture.write("stranger.crt", &stranger.pem);
+    fixture.write_identity("a", &authority.sign_for(&["localhost"]));
+    fixture.write_identity("forged", &stranger.sign_client("cleartext"));
+    fixture.start().await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (sender, mut asks_for_tls) = unbounded_channel();
+    tokio::spawn(relay_to(fixture.servers[0].endpoint(), listener, sender));
+
+    for (login, options, error, is_encrypted) in [
+        ("cleartext:p%40ss", "", None, true),
+        ("cleartext:wrong", "", Some("authentication failed"), true),
+        ("mistyped:p%40ss", "", Some("authentication failed"), true),
+        ("absent:p%40ss", "", Some("does not exist"), true),
+        ("certified:p%40ss", "", Some("client certificate"), true),
+        ("cleartext:p%40ss", "?sslrootcert=stranger.crt", Some("not trusted"), true),
+        ("cleartext:p%40ss", "?sslcert=forged.crt&sslkey=forged.key", Some(""), true),
+        ("plain:p%40ss", "", None, false),
+    ] {
+        let url = format!("postgres://{login}@{address}/shop{options}");
+
+        let ended = fixture.run(&url, BINARY, &["run", "x", "--", "true"]).await;
+
+        let connections: Vec<_> = std::iter::from_fn(|| asks_for_tls.try_recv().ok()).collect();
+        assert_eq!(!connections.contains(&false), is_encrypted, "{url}: {connections:?}");
+        assert_eq!(ended.status.success(), error.is_none(), "{url}: {ended:?}");
+        assert!(text(&ended.stderr).contains(error.unwrap_or_default()), "{url}: {ended:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,7 +273,6 @@ async fn tls_negotiation_and_verification_match_psql() {
             ("postgres://encrypted@localhost:$A/shop?sslmode=allow", "encrypted shop a tls"),
             ("postgres://encrypted@localhost:$A/shop?sslmode=disable", "!no encryption"),
             ("postgres://plain@localhost:$A/shop?sslmode=prefer", "plain shop a tcp"),
-            ("postgres://shop@localhost:$A?sslrootcert=stranger.crt", "shop shop a tcp"),
             ("postgres://plain@localhost:$A/shop?sslmode=require", "!pg_hba.conf"),
             ("postgres://shop@localhost:$A?sslmode=require", "shop shop a tls"),
             ("postgres://shop@localhost:$A?sslmode=require&sslrootcert=stranger.crt", "!not trusted"),
