@@ -7,7 +7,7 @@ use leasehold_core::backend::{Host, Resolver, Secret};
 
 /// Specifies how to reach a cluster and which Kubernetes namespace to store Leases in.
 ///
-/// By default, the backend finds the cluster the same way `kube` does: it uses `KUBECONFIG` or
+/// By default, the backend finds the cluster the same way `kubectl` does: it uses `KUBECONFIG` or
 /// `~/.kube/config`, and falls back to the Pod's service account.
 ///
 /// ```

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use kube::client::Body;
-use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
+use kube::config::AuthInfo;
 use kube::{Client, Config};
 use leasehold_core::Bytes;
 use leasehold_core::backend::sync::Mutex;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::error::{self, invalid_config};
 use super::plugin::{self, Credential};
-use super::{READINESS_PATH, error_page};
+use super::{READINESS_PATH, error_page, kubeconfig};
 use crate::Result;
 use crate::config::KubernetesConfig;
 
@@ -121,7 +121,7 @@ impl Connector {
 
     async fn load(&self, known: Option<&Cluster>) -> Result<Cluster> {
         let config = self.load_config().await?;
-        let token = self.load_token(&config.auth_info, known)?;
+        let token = self.load_token(&config.auth_info, known).await?;
         let plugin = if token.is_some() { None } else { load_plugin(&config.auth_info, known)? };
 
         let KubernetesConfig { hosts, resolver, .. } = &self.config;
@@ -136,33 +136,26 @@ impl Connector {
     }
 
     async fn load_config(&self) -> Result<Config> {
-        let KubernetesConfig { client_config, kubeconfig, context, .. } = &self.config;
-        let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
-        let is_named =
-            context.is_some() || std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
+        let KubernetesConfig { client_config, kubeconfig: path, context, .. } = self.config.clone();
+        let mut config = match client_config {
+            Some(config) => config,
+            None => run_blocking(|| kubeconfig::load(path, context)).await?,
+        };
 
-        if let Some(config) = client_config {
-            Ok(config.clone())
-        } else if let Some(path) = kubeconfig {
-            let file = Kubeconfig::read_from(path).map_err(invalid_config)?;
-            Config::from_custom_kubeconfig(file, &options).await.map_err(invalid_config)
-        } else if is_named {
-            // `infer` would fall back from a damaged file to the Pod's cluster.
-            Config::from_kubeconfig(&options).await.map_err(invalid_config)
-        } else {
-            Config::infer().await.map_err(|_| {
-                invalid_config("neither ~/.kube/config nor the in-cluster configuration can be used")
-            })
+        if self.config.token.is_none() {
+            kubeconfig::trim_tokens(&mut config.auth_info)?;
         }
+        Ok(config)
     }
 
-    fn load_token(&self, user: &AuthInfo, known: Option<&Cluster>) -> Result<Option<Secret>> {
+    async fn load_token(&self, user: &AuthInfo, known: Option<&Cluster>) -> Result<Option<Secret>> {
         if let Some(token) = &self.config.token {
             return Ok(Some(token.clone()));
         }
 
         let AuthInfo { token: None, token_file: Some(path), .. } = user else { return Ok(None) };
-        let from_file = Secret::from_file(path)?;
+        let path = path.clone();
+        let from_file = run_blocking(move || kubeconfig::open_token_file(&path)).await?;
 
         match known {
             // Reuse the existing secret, which remembers the last accepted token.
@@ -186,6 +179,11 @@ impl Connector {
             _ => Ok(None),
         }
     }
+}
+
+/// Runs `work` on another thread, so that a stalled file can't block renewals or timeouts.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| BackendError::session_ended("creating a client"))?
 }
 
 fn load_plugin(user: &AuthInfo, known: Option<&Cluster>) -> Result<Option<Secret>> {
@@ -268,8 +266,7 @@ impl Pool {
 
         leasehold_tls::install_provider()?;
         // Reading the files blocks, and so does an `auth-provider`.
-        let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(error::from_setup));
-        let client = client.await.map_err(|_| BackendError::session_ended("creating a client"))??;
+        let client = run_blocking(|| Client::try_from(config).map_err(error::from_setup)).await?;
         Ok(Self { client, route: Route::Own(cluster.clone(), endpoint) })
     }
 

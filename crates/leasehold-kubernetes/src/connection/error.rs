@@ -6,6 +6,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
 use http::{Method, StatusCode};
+use kube::client::RustlsTlsError::{InvalidIdentityPem, MissingCertificate, MissingPrivateKey};
 use leasehold_core::backend::BackendErrorKind::{
     Indeterminate, InvalidConfig, PermissionDenied, TooLarge, Unauthenticated, Unavailable, Untrusted,
 };
@@ -25,12 +26,7 @@ pub(super) fn no_reply_kind(method: &Method) -> BackendErrorKind {
     if method == Method::GET { Unavailable } else { Indeterminate }
 }
 
-pub(super) fn invalid_config(error: impl Display) -> BackendError {
-    // The rest of a parse error quotes the file, including its secrets.
-    let text = error.to_string();
-    let before_quote = text.split_inclusive("YAML").next().unwrap_or_default();
-    let cause = before_quote.lines().next().unwrap_or_default();
-
+pub(super) fn invalid_config(cause: impl Display) -> BackendError {
     let remedy = "check KUBECONFIG and its context, or run in a Pod with a service account token";
     with_remedy(InvalidConfig, format!("no usable configuration: {cause}"), remedy)
 }
@@ -46,6 +42,16 @@ pub(super) fn from_setup(error: kube::Error) -> BackendError {
 
     match error {
         kube::Error::Auth(_) => from_transport(&error, &Method::GET),
+        // A key on a single line can cause any of these, and the first one quotes it.
+        kube::Error::RustlsTls(InvalidIdentityPem(_) | MissingPrivateKey | MissingCertificate) => {
+            invalid_config(
+                "the client certificate or its key is missing or not valid PEM; check the line breaks",
+            )
+        }
+        // These errors quote the proxy's password.
+        kube::Error::ProxyProtocolUnsupported { .. } | kube::Error::ProxyProtocolDisabled { .. } => {
+            invalid_config("the proxy's URL must start with http:// or https://")
+        }
         error => invalid_config(error),
     }
 }

@@ -15,6 +15,7 @@
 mod connector;
 mod error;
 mod error_page;
+mod kubeconfig;
 mod plugin;
 mod watch;
 

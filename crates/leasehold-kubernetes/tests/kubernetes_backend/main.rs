@@ -11,5 +11,6 @@ mod external_edits;
 mod failing_log;
 mod fixture;
 mod guarded_writes;
+mod kubeconfig;
 mod lost_events;
 mod reverse_proxy;
