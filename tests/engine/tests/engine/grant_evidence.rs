@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use leasehold::memory::MemoryService;
-use leasehold::{CancellationToken, Coordinator};
+use leasehold::{CancellationToken, Coordinator, ErrorKind};
 use leasehold_core::backend::*;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::time::{sleep, timeout};
@@ -27,6 +27,23 @@ async fn a_handoff_waits_for_the_backend_to_confirm_it() {
 
     script.may_confirm.cancel();
     timeout(TICK, waiting).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_during_a_handoff_is_only_an_outage_if_the_confirmation_is_slow() {
+    for (held_for, expected) in [(millis(4_990), ErrorKind::Busy), (secs(1), ErrorKind::Unavailable)] {
+        let (service, [holder]) = setup().await;
+        let guard = holder.mutex("one").lock().await.unwrap();
+        let mutex = Script::default().connect(&service).await.mutex("one");
+
+        let release = async {
+            sleep(held_for).await;
+            guard.release().await.unwrap();
+        };
+        let (outcome, ()) = tokio::join!(mutex.try_lock_for(secs(5)), release);
+
+        assert_eq!(outcome.unwrap_err().kind(), expected, "held for {held_for:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
