@@ -26,7 +26,7 @@ async fn a_handoff_waits_for_the_backend_to_confirm_it() {
     assert!(timeout(secs(1), &mut waiting).await.is_err(), "granted without a confirmation");
 
     script.may_confirm.cancel();
-    timeout(TICK, waiting).await.unwrap().unwrap();
+    assert!(timeout(TICK, waiting).await.unwrap().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,7 +60,7 @@ async fn a_semaphore_waiter_reloads_a_view_that_woke_it_for_nothing() {
     assert_eq!(script.misleading_views.load(SeqCst), 1);
 
     permit.release().await.unwrap();
-    timeout(TICK, waiting).await.unwrap().unwrap();
+    assert!(timeout(TICK, waiting).await.unwrap().is_ok());
 }
 
 /// Controls the queues of a coordinator.
