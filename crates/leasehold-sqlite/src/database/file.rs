@@ -117,7 +117,7 @@ impl DatabaseFile {
         if real.parent().is_some_and(location::is_public) {
             check_nothing_planted(&real, &sessions)?;
         }
-        remove_stale_log(&paths, &sessions)?;
+        remove_stale_log([&real, &paths[LOG], &paths[INDEX]], &sessions)?;
 
         let before = paths.each_ref().map(|path| FileId::at(path));
         let has_older_connection = OPEN_FILES
@@ -351,7 +351,7 @@ fn is_ours(path: &Path) -> Result<bool> {
     }
 }
 
-fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
+fn remove_stale_log([main, log, index]: [&Path; 3], sessions: &SessionFiles) -> Result<()> {
     let is_empty = main.metadata()?.len() == 0;
     let main_id = FileId::at(main).ok_or(Failure::Busy)?;
     // A reader may have left an empty log.

@@ -13,6 +13,9 @@ use crate::error::{Failure, Result};
 /// The type of tmpfs in statfs(2).
 const TMPFS_MAGIC: u64 = 0x0102_1994;
 
+/// The type of overlayfs in statfs(2).
+const OVERLAYFS_MAGIC: u64 = 0x794c_7630;
+
 /// Checks an existing file. SQLite finds the log by the file's name, so a second name would split
 /// the sessions into two groups.
 pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
@@ -61,6 +64,11 @@ pub(crate) fn is_public(directory: &Path) -> bool {
 /// Returns `true` for Linux's tmpfs.
 pub(crate) fn is_in_memory(directory: &Path) -> bool {
     statfs(directory).is_ok_and(|status| status.f_type as u64 == TMPFS_MAGIC)
+}
+
+/// Returns `true` for Linux's overlayfs.
+pub(super) fn is_overlay(directory: &Path) -> bool {
+    statfs(directory).is_ok_and(|status| status.f_type as u64 == OVERLAYFS_MAGIC)
 }
 
 /// Returns the milliseconds by which a container shifts this process's clock; see

@@ -12,17 +12,17 @@
 //!    therefore records the [`Checkpoint`] that the log builds on, and the log belongs to any file
 //!    at that checkpoint.
 //! 3. An older or rebuilt file is a backup. A newer file is either unrelated, or its last user was
-//!    killed before recording a checkpoint. In that case, the log belongs only if the file has kept
-//!    its inode number and modification time, as it does on overlayfs.
+//!    killed before recording a checkpoint. In that case, or if there is no record, the log belongs
+//!    only if overlayfs has made the copy.
 
 use std::cmp::Ordering;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_core::backend::file_lock::FileId;
 
 use super::file::connect_immutable;
+use super::location;
 use super::session_files::SessionFiles;
 use crate::error::Result;
 
@@ -76,7 +76,8 @@ pub(super) fn record_checkpoint(sessions: &SessionFiles, database: &Path) -> Res
 }
 
 impl LogOrigin {
-    /// Finds the origin of `log`, which lies next to the file `database` at `path`.
+    /// Finds the origin of `log`, which lies next to the file `database` at `path`. The path must
+    /// not be a symbolic link.
     pub(super) fn find(sessions: &SessionFiles, log: FileId, database: FileId, path: &Path) -> Self {
         let record = sessions.read_record(LOG_RECORD);
         let Some(original) = record.strip_prefix(&format!("{log} ")) else { return Self::ThisFile };
@@ -89,21 +90,32 @@ impl LogOrigin {
             (Ok(found), Some(recorded)) => match found.revision.cmp(&recorded.revision) {
                 Ordering::Less => false,
                 Ordering::Equal => true,
-                Ordering::Greater => is_copied_up(&sessions.database, original),
+                Ordering::Greater => is_copied_up(path, database, original),
             },
-            _ => is_copied_up(&sessions.database, original),
+            _ => is_copied_up(path, database, original),
         };
         if is_copy { Self::OriginalOfThisFile } else { Self::AnotherDatabase }
     }
 }
 
-/// Returns `true` if `file` looks like overlayfs's copy of the file with the identity `original`.
-fn is_copied_up(file: &Metadata, original: &str) -> bool {
-    let has_same_inode = original.starts_with(&format!("{}-", file.ino()));
+/// Returns `true` if the file `database` at `path` is overlayfs's copy of the file with the
+/// identity `original`.
+///
+/// Such a copy keeps the inode number, but a restored backup often reuses that number too. Only the
+/// copy appears without changing its directory's modification time.
+fn is_copied_up(path: &Path, database: FileId, original: &str) -> bool {
+    let Some((original_inode, _)) = parse_identity(original) else { return false };
+    let Some((inode, created)) = parse_identity(&database.to_string()) else { return false };
+    let Some(directory) = path.parent() else { return false };
+    let Ok(listing_changed) = directory.metadata().and_then(|found| found.modified()) else { return false };
 
-    // A new file can reuse the inode number, but is written after its creation.
-    match (file.created(), file.modified()) {
-        (Ok(created), Ok(modified)) => has_same_inode && modified < created,
-        _ => has_same_inode,
-    }
+    location::is_overlay(directory) && inode == original_inode && listing_changed < created
+}
+
+/// Returns the inode number and creation time in a [`FileId`]. The standard library can't read that
+/// time on musl.
+fn parse_identity(identity: &str) -> Option<(u64, SystemTime)> {
+    let (inode, nanoseconds) = identity.split_once('-')?;
+    let since_epoch = Duration::from_nanos(nanoseconds.parse().ok()?);
+    Some((inode.parse().ok()?, UNIX_EPOCH + since_epoch))
 }

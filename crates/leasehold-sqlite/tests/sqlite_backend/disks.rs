@@ -14,12 +14,24 @@ use tokio::time::timeout;
 use crate::fixture::{LONG_TTL, TestDir, assert_refused, run, start_worker};
 
 /// A file system that is unmounted when this value is dropped.
-struct Mount(PathBuf);
+pub(crate) struct Mount(PathBuf);
 
 impl Mount {
     fn new(program: &str, arguments: &[&str], at: &Path) -> Self {
         run(program, &[arguments, &[at.to_str().unwrap()]].concat());
         Self(at.to_owned())
+    }
+
+    /// Shows `lower` at `at`, and stores any changes in `upper`.
+    pub(crate) fn overlay(lower: &TestDir, upper: &TestDir, at: &TestDir) -> Self {
+        let changes = upper.path("changes");
+        let work = upper.path("work");
+        fs::create_dir(&changes).unwrap();
+        fs::create_dir(&work).unwrap();
+
+        let lower = lower.0.path().display();
+        let options = format!("lowerdir={lower},upperdir={},workdir={}", changes.display(), work.display());
+        Self::new("mount", &["-t", "overlay", "-o", &options, "image"], at.0.path())
     }
 
     fn small_disk(dir: &TestDir) -> Self {

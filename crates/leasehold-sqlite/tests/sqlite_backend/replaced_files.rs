@@ -1,12 +1,14 @@
 //! Files that are deleted, replaced or copied while in use.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use leasehold::LossReason;
 use leasehold::admin::Recipe;
 use leasehold_fixtures::until;
 use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 
+use crate::disks::Mount;
 use crate::fixture::{LONG_TTL, TestDir, run, start_worker};
 
 fn shell(dir: &TestDir, script: &str) {
@@ -164,6 +166,62 @@ async fn a_crashed_process_leaves_no_commits_in_a_backup_or_another_database() {
 
         assert!(!has_register(&dir, "r").await, "{source}");
         assert!(has_register(&dir, "kept").await, "{source}");
+    }
+}
+
+/// Records the database's inode number as that of the log's original database. ext4 often reuses
+/// the number of a deleted file, but a test can't make it do so.
+fn pretend_inode_was_reused(dir: &TestDir) {
+    let path = dir.path("locks.db-sessions/log");
+    let record = fs::read_to_string(&path).unwrap();
+    let (log, _) = record.split_once(' ').unwrap();
+    let inode = dir.file().metadata().unwrap().ino();
+    fs::write(path, format!("{log} {inode}-1")).unwrap();
+}
+
+/// Replaces a crashed process's database with a newer one, and returns whether its log was applied.
+async fn is_log_applied_after_restore(dir: &TestDir, script: &str) -> bool {
+    dir.create().await;
+    crash_after_write(dir).await;
+    let newer = dir_with_backup().await;
+    shell(&newer, "touch -d yesterday locks.db");
+
+    shell(dir, &format!("rm locks.db; cp -p {} locks.db; {script}", newer.file().display()));
+    pretend_inode_was_reused(dir);
+
+    has_register(dir, "r").await
+}
+
+#[tokio::test]
+async fn a_restored_file_with_the_old_inode_number_does_not_get_the_log() {
+    for script in ["", "rm locks.db-sessions/checkpoint"] {
+        assert!(!is_log_applied_after_restore(&TestDir::new(), script).await, "{script}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_restored_file_on_overlayfs_does_not_get_the_log() {
+    let [image, changes, container] = [(); 3].map(|()| TestDir::new());
+    let _mount = Mount::overlay(&image, &changes, &container);
+
+    assert!(!is_log_applied_after_restore(&container, "").await);
+}
+
+/// Version 0.4 records no checkpoint, and a process that is killed can leave an outdated record.
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_database_that_overlayfs_copies_up_keeps_the_commits_in_its_wal() {
+    for script in ["", "rm locks.db-sessions/checkpoint", "sed -i 's/ .*/ 0/' locks.db-sessions/checkpoint"] {
+        let [image, changes, container] = [(); 3].map(|()| TestDir::new());
+        image.create().await;
+        crash_after_write(&image).await;
+        shell(&image, script);
+        let _mount = Mount::overlay(&image, &changes, &container);
+
+        shell(&container, "chmod 660 locks.db");
+
+        assert!(has_register(&container, "r").await, "{script}");
     }
 }
 
