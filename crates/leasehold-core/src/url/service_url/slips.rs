@@ -6,12 +6,13 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::invalid;
 use crate::contract::backend_error::BackendError;
+use crate::util::escape::is_hidden_character;
 
-const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '“', '”', '<', '>'];
+const QUOTES: [char; 11] = ['"', '\'', '`', '‘', '’', '“', '”', '«', '»', '<', '>'];
 
 /// Returns `true` for whitespace and for the invisible characters that get copied along with text.
 pub(super) fn is_blank(c: char) -> bool {
-    c.is_whitespace() || c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+    c.is_whitespace() || is_hidden_character(c) || matches!(c, '\u{200c}' | '\u{200d}')
 }
 
 /// Explains what `text` is, given that it doesn't start with a scheme.
@@ -37,7 +38,7 @@ pub(super) fn check_address(hosts: &str, path: &str) -> Result<(), BackendError>
         return Err(invalid("the URL has a second scheme; write one scheme, followed by HOST,HOST"));
     }
 
-    for part in [hosts, path.trim_end_matches('/')] {
+    for part in [hosts.trim_end_matches(','), path.trim_end_matches('/')] {
         // Otherwise, misplaced options would become part of a name.
         if has_option_after(part, &['&', ';', ',', ' ']) || has_credentials(part) {
             return Err(invalid(
@@ -45,7 +46,7 @@ pub(super) fn check_address(hosts: &str, path: &str) -> Result<(), BackendError>
             ));
         }
         check_blanks(part)?;
-        check_last_character(part)?;
+        check_ends(part)?;
     }
     Ok(())
 }
@@ -67,15 +68,22 @@ pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), B
     }
 
     check_blanks(value)?;
-    if is_free_text { Ok(()) } else { check_last_character(value) }
+    match name {
+        _ if is_free_text => Ok(()),
+        // In these lists, an empty item selects the default.
+        "host" | "port" => check_ends(value.trim_end_matches(',')),
+        "root" => check_ends(value).and_then(|()| check_single_path(value)),
+        _ => check_ends(value),
+    }
 }
 
 /// Rejects a path such as the one in `a:2181/prod,b:2181/prod`, which would name one host and an
 /// odd namespace.
 pub(super) fn check_single_path(path: &str) -> Result<(), BackendError> {
-    let repeats_itself = |(first, rest): (&str, &str)| rest.ends_with(&format!("/{first}"));
-    let separator = if path.split_once(' ').is_some_and(repeats_itself) {
-        Some(" ")
+    let repeats_itself =
+        |(first, rest): (&str, &str)| rest.ends_with(&format!("/{}", first.trim_matches('/')));
+    let separator = if path.split_once(char::is_whitespace).is_some_and(repeats_itself) {
+        path.matches(char::is_whitespace).next()
     } else {
         path.matches([',', ';']).next()
     };
@@ -100,21 +108,34 @@ fn check_blanks(part: &str) -> Result<(), BackendError> {
         return Err(trailing_blanks("part of the URL", blanks));
     }
 
-    let Some(control) = part.matches(char::is_control).next() else { return Ok(()) };
-    let name = name_of(control);
-    Err(invalid(format!("the URL contains {name}; remove it, or write it as {}", encoded(control))))
+    let Some(hidden) = part.matches(is_hidden_character).next() else { return Ok(()) };
+    let name = name_of(hidden);
+    Err(invalid(format!("the URL contains {name}; remove it, or write it as {}", encoded(hidden))))
 }
 
-/// Rejects punctuation that is left over from the text around the URL.
-fn check_last_character(part: &str) -> Result<(), BackendError> {
-    let (name, last) = match part.chars().next_back() {
-        Some(';') => ("a semicolon", ';'),
-        Some(last) if QUOTES.contains(&last) => ("a quote", last),
+/// Rejects blanks in front of `part`, and punctuation after it that is left over from the text
+/// around the URL.
+fn check_ends(part: &str) -> Result<(), BackendError> {
+    let blanks = &part[..part.len() - part.trim_start_matches(is_blank).len()];
+    if !blanks.is_empty() {
+        let name = name_of(blanks);
+        let encoded = encoded(blanks);
+        return Err(invalid(format!(
+            "part of the URL starts with {name}; remove it, or write it as {encoded}"
+        )));
+    }
+
+    let (name, end) = match part.chars().next_back() {
+        Some(';') => ("a semicolon", ";".to_owned()),
+        Some(',') => ("a comma", ",".to_owned()),
+        Some('\\') => ("a backslash", r"\".to_owned()),
+        Some(last @ ('n' | 'r')) if part.ends_with(&format!(r"\{last}")) => {
+            ("an escaped line break", format!(r"\{last}"))
+        }
+        Some(last) if QUOTES.contains(&last) => ("a quote", last.to_string()),
         _ => return Ok(()),
     };
-
-    let encoded = encoded(&last.to_string());
-    Err(invalid(format!("part of the URL ends with {name}; remove it, or write it as {encoded}")))
+    Err(invalid(format!("part of the URL ends with {name}; remove it, or write it as {}", encoded(&end))))
 }
 
 /// Returns `true` if a separator in `text` is followed by something like `name=value`.

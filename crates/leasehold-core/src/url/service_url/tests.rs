@@ -189,7 +189,9 @@ fn whitespace_around_a_url_is_ignored_where_it_cannot_be_part_of_a_name() {
         "sql://a/shop/prod",
         "file:///a.db?namespace=prod",
     ] {
-        for (before, after) in [("", "\n"), ("", "\r\n"), (" ", " "), ("\u{feff}", "\t"), ("\n\u{a0}", "")] {
+        for (before, after) in
+            [("", "\n"), ("", "\r\n"), (" ", " "), ("\u{feff}", "\t"), ("\n\u{a0}\u{202a}", "")]
+        {
             assert_eq!(location(&format!("{before}{url}{after}")).unwrap(), location(url).unwrap());
         }
     }
@@ -205,6 +207,9 @@ fn whitespace_that_could_be_part_of_a_name_is_rejected_with_its_encoding() {
         ("kv://a/prod?root=/app", "\r", "%0D"),
         ("kv://a/prod", "\u{a0}", "%C2%A0"),
         ("kv://a/prod", "\u{200b}", "%E2%80%8B"),
+        ("kv://a/prod", "\u{202c}", "%E2%80%AC"),
+        ("file:///a.db", "\u{ad}", "%C2%AD"),
+        ("kv://a/prod?root=/app", "\u{2069}", "%E2%81%A9"),
         ("sql://a/shop", "\n", "%0A"),
     ] {
         let separator = if url.contains('?') { '&' } else { '?' };
@@ -217,6 +222,9 @@ fn whitespace_that_could_be_part_of_a_name_is_rejected_with_its_encoding() {
 
     assert!(fails("kv://a?recovery_dir=/run/app\n").contains("%0A"));
     assert!(fails("kv://a?root=/app\r/locks").contains("%0D"));
+    assert!(fails("kv://a/team/\u{200b}prod").contains("%E2%80%8B"));
+    assert!(fails("kv://a/ prod").contains("%20"));
+    assert!(fails("kv://a?root=\u{a0}/app").contains("%C2%A0"));
 }
 
 #[test]
@@ -227,6 +235,9 @@ fn a_path_after_each_host_is_rejected() {
         ("kv://a/,b/", "%2C"),
         ("kv://a/prod;b/prod", "%3B"),
         ("kv://a/prod b/prod", "%20"),
+        ("kv://a/prod/ b/prod/", "%20"),
+        ("kv://a/prod\u{a0}b/prod", "%C2%A0"),
+        ("kv://a:1?root=/app,b:1", "%2C"),
         ("sql://a/shop,b/shop", "%2C"),
     ] {
         let error = location(url).unwrap_err().to_string();
@@ -248,6 +259,10 @@ fn error_names_the_cause_of_a_pasting_slip() {
         ("kv://a/prod\"", "a quote"),
         ("kv://a?root='/app'", "a quote"),
         ("file:///a.db;", "a semicolon"),
+        ("file:///a.db,", "a comma"),
+        ("file:///a.db?namespace=prod,", "a comma"),
+        (r"kv://a/prod \", "a backslash"),
+        (r"kv://a/prod\n", "an escaped line break; remove it, or write it as %5Cn"),
         ("jdbc:postgresql://a/shop", "remove jdbc:"),
         ("host=a dbname=shop", "key=value"),
         ("a:6379,ssl=true", "key=value"),
@@ -258,6 +273,14 @@ fn error_names_the_cause_of_a_pasting_slip() {
     ] {
         let error = location(url).unwrap_err().to_string();
         assert!(error.contains(cause), "{url}: {error}");
+    }
+}
+
+#[test]
+fn lists_may_end_with_a_comma_and_names_may_contain_joiners() {
+    for url in ["kv://a,b,/prod", "kv://?host=a,b&port=7,", "kv://a/می\u{200c}رود", "kv://a?root=/my%2Capp"]
+    {
+        ServiceUrl::parse(url).unwrap().namespace().unwrap();
     }
 }
 
