@@ -9,7 +9,8 @@ mod certificates;
 mod client;
 mod error;
 mod flaw;
-mod pem;
+#[doc(hidden)]
+pub mod pem;
 mod provider;
 mod tls;
 mod verification;

@@ -10,7 +10,7 @@ const LINE_WIDTH: usize = 64;
 
 /// Decodes PEM text and removes its byte order marks. Concatenating files can leave a mark in front
 /// of any block, and the parser would silently skip that block.
-pub(crate) fn decode_text(content: &[u8]) -> Arc<[u8]> {
+pub fn decode_text(content: &[u8]) -> Arc<[u8]> {
     // Comments between the blocks may be in any encoding.
     let decoded = CredentialFile::decode(content);
     let content = decoded.as_deref().map_or(content, str::as_bytes);
@@ -24,7 +24,7 @@ pub(crate) fn decode_text(content: &[u8]) -> Arc<[u8]> {
 }
 
 /// Returns `true` if a block is still in UTF-16 after [decoding](decode_text).
-pub(crate) fn has_undecoded_block(text: &[u8]) -> bool {
+pub fn has_undecoded_block(text: &[u8]) -> bool {
     String::from_utf8_lossy(text).contains("B\0E\0G\0I\0N")
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn encode_certificates(certificates: &[CertificateDer<'_>]) -> String
 }
 
 /// Returns `true` if a private key has a passphrase.
-pub(crate) fn is_encrypted(key: &[u8]) -> bool {
+pub fn is_encrypted(key: &[u8]) -> bool {
     let text = String::from_utf8_lossy(key);
     ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|sign| text.contains(sign))
 }

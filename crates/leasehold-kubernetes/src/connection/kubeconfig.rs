@@ -11,6 +11,7 @@ use http::HeaderValue;
 use kube::Config;
 use kube::config::{AuthInfo, Kubeconfig, KubeconfigError};
 use leasehold_core::backend::{BackendError, CredentialFile, Secret};
+use leasehold_tls::pem;
 use secrecy::ExposeSecret;
 
 use super::error::invalid_config;
@@ -143,23 +144,27 @@ fn embed_certificates(kubeconfig: &mut Kubeconfig) -> Result<()> {
 
 /// Returns the PEM text of `field` in base64, from its `data` or else from the file at `path`.
 fn embed(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option<String>> {
-    let text = if let Some(data) = data.filter(|data| !data.is_empty()) {
-        let what = format!("{field}-data");
+    let content = if let Some(data) = data.filter(|data| !data.is_empty()) {
         let unwrapped: String = data.split_whitespace().collect();
         let content = BASE64_STANDARD.decode(unwrapped);
-        decode(&what, &content.map_err(|_| invalid_config(format!("{what} is not valid base64")))?)?
+        content.map_err(|_| invalid_config(format!("{field}-data is not valid base64")))?
     } else if let Some(path) = path.filter(|path| !path.is_empty()) {
         // The path is left out, because it may be a key that was pasted into the wrong field.
-        let what = format!("the {field} file");
-        decode(&what, &read_file(&what, path.as_ref())?)?
+        read_file(&format!("the {field} file"), path.as_ref())?
     } else {
         return Ok(None);
     };
 
-    if !text.contains("-----BEGIN ") {
+    let text = pem::decode_text(&content);
+    if pem::has_undecoded_block(&text) {
+        return Err(invalid_config(format!(
+            "{field} contains UTF-16 without a byte order mark at the start"
+        )));
+    }
+    if !String::from_utf8_lossy(&text).contains("-----BEGIN ") {
         return Err(invalid_config(format!("{field} is not in PEM format")));
     }
-    if text.contains("ENCRYPTED") {
+    if pem::is_encrypted(&text) {
         return Err(invalid_config(format!("{field} has a passphrase; remove it with `openssl pkey`")));
     }
     Ok(Some(BASE64_STANDARD.encode(text)))

@@ -144,3 +144,22 @@ async fn an_unusable_kubeconfig_is_explained_without_its_secrets() {
     assert_explained(&path, &utf16[2..], "byte order mark").await;
     assert_explained(&path, b"", "no current-context").await;
 }
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn comments_in_a_certificate_file_are_ignored() {
+    let fixture = Fixture::new().await;
+    let dir = fixture.api().dir().join(&fixture.namespace);
+    fs::create_dir(&dir).unwrap();
+
+    let ours = fs::read(fixture.api().dir().join("ca.crt")).unwrap();
+    let config = yaml(&fixture.api().endpoint(), "certificate-authority: ca", "token: app");
+    fs::write(dir.join("config"), config).unwrap();
+
+    for comment in [&b"# Z\xfcrich, in Latin-1\n"[..], b"# FOR ENCRYPTED TRAFFIC\n"] {
+        fs::write(dir.join("ca"), [comment, &ours].concat()).unwrap();
+
+        let coordinator = fixture.try_connect(dir.join("config"), HOUR).await.unwrap();
+        coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
+    }
+}
