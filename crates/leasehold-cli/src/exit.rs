@@ -5,6 +5,8 @@ use std::io;
 use leasehold::{Error, ErrorKind};
 use rustix::process::Signal;
 
+use crate::misplaced_secret::MIN_KEY_CHARS;
+
 /// `who`, `why` or `ask` found no holder.
 pub(crate) const NO_HOLDER: u8 = 1;
 /// `history` or `forget` found no record.
@@ -143,6 +145,10 @@ impl From<Error> for CliError {
 
         // Omit the operation, which is a method name, and the sources, which repeat the cause.
         let message = match error.name() {
+            // This may be a key in the wrong place.
+            Some(name) if error.kind() == ErrorKind::InvalidName && name.len() >= MIN_KEY_CHARS => {
+                error.detail().to_owned()
+            }
             Some(name) if !error.detail().contains(&format!("{name:?}")) => {
                 format!("{name:?}: {}", error.detail())
             }

@@ -14,15 +14,22 @@ pub(crate) const STRAY_URL: &str =
 const URL_ARGUMENTS: [&str; 3] = ["url", "value", "command"];
 
 /// The length of the shortest private key in Base64.
-const MIN_KEY_CHARS: usize = 64;
+pub(crate) const MIN_KEY_CHARS: usize = 64;
 
-/// Rejects a connection string in place of a name or another argument, where it would be printed
-/// and even stored.
+/// Rejects a connection string or a private key in place of a name or another argument, where it
+/// would be printed and even stored.
 pub(crate) fn check(matches: &ArgMatches) -> Result<(), CliError> {
     let ids = matches.ids().map(clap::Id::as_str).filter(|id| !URL_ARGUMENTS.contains(id));
-    let mut values = ids.filter_map(|id| matches.get_raw(id)).flatten();
-    if values.any(|value| is_connection_string(&value.to_string_lossy())) {
-        return Err(CliError::usage(STRAY_URL));
+    for value in ids.filter_map(|id| matches.get_raw(id)).flatten() {
+        let value = value.to_string_lossy();
+        if is_connection_string(&value) {
+            return Err(CliError::usage(STRAY_URL));
+        }
+        if value.contains("PRIVATE KEY-----") {
+            return Err(CliError::usage(
+                "unexpected private key among the arguments; name its file in the URL",
+            ));
+        }
     }
 
     // Errors quote the program, but never its arguments.
@@ -40,17 +47,33 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<(), CliError> {
     }
 }
 
-/// Returns `true` if `text` has a password option, or is a supported service's URL that may have a
-/// password. Other URLs are valid lock names.
+/// Returns `true` if `text` has a password option or a URL with a password. Other URLs are valid
+/// lock names.
 fn is_connection_string(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
-    let is_of_service = |scheme| text.contains(&format!("{scheme}://"));
+    let unspaced = text.replace(' ', "");
+    if unspaced.contains("password=") || unspaced.contains(";pwd=") {
+        return true;
+    }
 
-    // A password follows a colon or precedes an `@`, whereas a port is a number.
-    let is_no_port =
-        |rest: &str| rest.split(['/', ',', '?']).next().is_some_and(|port| port.parse::<u16>().is_err());
-    let may_have_password = text.contains('@') || text.split(':').skip(2).any(is_no_port);
-    text.contains("password=") || (may_have_password && Connector::new().schemes().any(is_of_service))
+    text.match_indices("://")
+        .any(|(at, separator)| may_have_password(&text[..at], &text[at + separator.len()..]))
+}
+
+/// Examines a URL, given the text `before` and `after` its `://`.
+fn may_have_password(before: &str, after: &str) -> bool {
+    let authority = after.split(['/', '?', ' ']).next().unwrap_or_default();
+    if !Connector::new().schemes().any(|scheme| before.ends_with(scheme)) {
+        return authority.rsplit_once('@').is_some_and(|(user, _)| user.contains(':'));
+    }
+
+    // A supported service's URL may be mistyped. Even then, a password precedes an `@` or follows a
+    // colon, whereas a port is a number.
+    let has_invalid_port = |host: &str| {
+        let after_ipv6 = host.rsplit(']').next().unwrap_or_default();
+        after_ipv6.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err())
+    };
+    after.contains('@') || authority.split(',').any(has_invalid_port)
 }
 
 /// Returns `true` if clap has rejected a URL that was not the value of `--url`.

@@ -166,6 +166,10 @@ async fn a_connection_string_in_the_wrong_form_or_place_is_explained_but_not_sho
         ("", &["--url", "host=db", "password=swordfish", "ls"], "subcommand"),
         ("", &["doctor", url], "LEASEHOLD_URL"),
         (url, &["who", url], "LEASEHOLD_URL"),
+        (url, &["who", "postgresql+psycopg://app:swordfish@db/shop"], "LEASEHOLD_URL"),
+        (url, &["who", "https://root:swordfish@etcd:2379"], "LEASEHOLD_URL"),
+        (url, &["who", "host=db password = swordfish"], "LEASEHOLD_URL"),
+        (url, &["who", "Server=db;Pwd=swordfish"], "LEASEHOLD_URL"),
         (url, &["run", "job", "--", "psql postgres://app:swordfish@db"], "sh -c"),
         (url, &["schedule", "pause", "etcd://root:swordfish/prod"], "LEASEHOLD_URL"),
     ] {
@@ -175,5 +179,40 @@ async fn a_connection_string_in_the_wrong_form_or_place_is_explained_but_not_sho
         assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {message}");
         assert!(message.contains(cause), "{arguments:?}: {message}");
         assert_hidden(SECRET, &message, url);
+    }
+}
+
+#[tokio::test]
+async fn a_key_in_place_of_a_name_is_not_shown() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}", directory.path().join("locks.db").display());
+    let one_line = format!("-----BEGIN PRIVATE KEY----- {SECRET} -----END PRIVATE KEY-----");
+    let without_boundaries = SECRET.repeat(100);
+
+    for (key, cause) in [(one_line, "private key"), (without_boundaries, "at most 255 bytes")] {
+        let ended = output(&url, &["who", "--", &key]).await;
+        let message = text(&ended.stderr);
+
+        assert_eq!(ended.status.code(), Some(64), "{ended:?}");
+        assert!(message.contains(cause), "{message}");
+        assert_hidden(SECRET, &message, &key);
+    }
+}
+
+#[tokio::test]
+async fn a_url_without_a_password_is_a_valid_lock_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}", directory.path().join("locks.db").display());
+
+    for name in [
+        "migrate:postgres://db/shop",
+        "postgres://[::1]:5432/shop",
+        "etcd://a:2379,b:2379/jobs:nightly",
+        "copy redis://a:6379 to redis://b:6379",
+        "https://example.org:8443/@alice",
+        "ssh://git@example.org:22/app",
+    ] {
+        let ended = output(&url, &["run", name, "--", "true"]).await;
+        assert!(ended.status.success(), "{name}: {ended:?}");
     }
 }
