@@ -314,7 +314,7 @@ impl Mutex {
         Ok(MutexGuard { inner })
     }
 
-    /// Acquires the mutex as a member of a multi-lock or quorum lock.
+    /// Acquires the mutex as a member of a quorum lock.
     pub(crate) async fn acquire_internal(
         &self,
         operation: &'static str,

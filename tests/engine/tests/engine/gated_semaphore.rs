@@ -57,6 +57,44 @@ async fn a_free_semaphore_is_not_busy_if_the_driver_is_late() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_permit_that_is_freed_just_before_the_timeout_still_counts_as_busy() {
+    for (held_for, expected) in [(millis(1_990), ErrorKind::Busy), (secs(1), ErrorKind::Unavailable)] {
+        let service = MemoryService::with_tokio_time();
+        let permit = semaphore(&connect(&service).await, 1).acquire().await.unwrap();
+        let semaphore = semaphore(&connect(&service).await, 1);
+
+        let release = async {
+            sleep(held_for).await;
+            inject(&service, Operation::Enqueue, Fault::Delay(millis(1_500)));
+            permit.release().await.unwrap();
+        };
+        let (outcome, ()) = tokio::join!(semaphore.try_acquire_for(secs(2)), release);
+
+        assert_eq!(outcome.unwrap_err().kind(), expected, "held for {held_for:?}");
+    }
+}
+
+/// Each caller gets the gate lock when the one ahead gives up, just before its own timeout.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_with_equal_timeouts_is_busy() {
+    let service = MemoryService::with_tokio_time();
+    let semaphore = semaphore(&connect(&service).await, 1);
+    let _permit = semaphore.acquire().await.unwrap();
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(20)));
+
+    let mut callers = JoinSet::new();
+    for _ in 0..5 {
+        let semaphore = semaphore.clone();
+        callers.spawn(async move { semaphore.try_acquire_for(secs(2)).await });
+        sleep(millis(10)).await;
+    }
+
+    for outcome in callers.join_all().await {
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Busy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn limit_is_reached_but_not_exceeded_despite_cancellations() {
     const LIMIT: u32 = 2;
     let service = MemoryService::with_tokio_time();

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-use leasehold::memory::MemoryService;
+use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{CancellationToken, Coordinator, ErrorKind};
 use leasehold_core::backend::*;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
@@ -35,6 +35,9 @@ async fn a_timeout_during_a_handoff_is_only_an_outage_if_the_confirmation_is_slo
         let (service, [holder]) = setup().await;
         let guard = holder.mutex("one").lock().await.unwrap();
         let mutex = Script::default().connect(&service).await.mutex("one");
+
+        // An error that the waiter has recovered from is not the cause of its timeout.
+        inject_once(&service, Operation::Enqueue, Fault::Refuse);
 
         let release = async {
             sleep(held_for).await;

@@ -65,6 +65,28 @@ async fn multi_lock_that_runs_out_of_time_is_only_busy_if_it_saw_a_blocker() {
     assert!(is_busy(both.try_lock_for(secs(2)).await));
 }
 
+#[tokio::test(start_paused = true)]
+async fn multi_lock_that_spent_its_time_waiting_blames_the_busy_member() {
+    let cases = [(millis(1_990), ErrorKind::Busy, "first"), (secs(1), ErrorKind::Unavailable, "second")];
+    for (held_for, kind, member) in cases {
+        let (service, [coordinator, other]) = setup().await;
+        let both =
+            MultiLock::new().member("first", coordinator.mutex("a")).member("second", coordinator.mutex("b"));
+        let guard = other.mutex("a").lock().await.unwrap();
+
+        let release = async {
+            sleep(held_for).await;
+            inject(&service, Operation::Enqueue, Fault::Delay(millis(1_500)));
+            guard.release().await.unwrap();
+        };
+        let (outcome, ()) = tokio::join!(both.try_lock_for(secs(2)), release);
+
+        let error = outcome.unwrap_err();
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!(error.to_string().contains(member), "{error}");
+    }
+}
+
 /// The driver can serve 100 reads per second, but gets 200.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_driver_keeps_granting_locks() {

@@ -26,11 +26,15 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::client::lock::impl_lock;
 use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::any_lost;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::composite::guard::{AcquiredMember, MemberOwner, release_all};
@@ -210,10 +214,10 @@ impl MultiLock {
     /// `timeout` is zero, this behaves like [`MultiLock::try_lock`].
     ///
     /// # Errors
-    /// - [`ErrorKind::Busy`] if a member is still busy when the timeout expires. The error says
-    ///   which one.
-    /// - [`ErrorKind::Unavailable`] if the timeout expired without a member being found busy, for
-    ///   example because a service did not reply.
+    /// - [`ErrorKind::Busy`] if a member was busy when the timeout expired, or until just before.
+    ///   The error says which one.
+    /// - [`ErrorKind::Unavailable`] if the timeout expired for another reason, for example because
+    ///   a service did not reply.
     /// - Any error from [`MultiLock::lock`].
     ///
     /// # Cancel safety
@@ -230,6 +234,8 @@ impl MultiLock {
         let order = self.lock_order(operation)?;
         let deadline = Deadline::new(timeout);
         let mut acquired: Vec<AcquiredMember> = Vec::with_capacity(order.len());
+        let mut last_busy = None;
+        let mut handoff_at = None;
 
         loop {
             if let Some((index, reason)) = first_lost(&acquired) {
@@ -246,16 +252,28 @@ impl MultiLock {
                 return Ok(deliver(&order, acquired));
             };
 
+            let has_waited = Arc::new(AtomicBool::new(false));
+            let options = AcquireOptions {
+                waiting_flag: Some(has_waited.clone()),
+                handoff_at,
+                ..next.mutex.acquire_options(operation, deadline.next_timeout())
+            };
             let granted = tokio::select! {
                 biased;
-                granted = next.mutex.acquire_internal(operation, deadline.next_timeout()) => granted,
+                granted = next.mutex.key().acquire_internal(options) => granted,
                 () = any_lost(acquired.iter().map(|(_, guard)| guard.held())) => continue,
             };
+            if has_waited.load(Ordering::Relaxed) {
+                last_busy = Some(next);
+                handoff_at = Some(Instant::now());
+            }
+
             match granted {
                 Ok(Some(guard)) => acquired.push((next.label.clone(), guard)),
                 Ok(None) => {
                     roll_back(acquired, timeout).await;
-                    return Err(next.mutex.key().busy_error(operation).with_member(next.label));
+                    let busy = last_busy.unwrap_or(next);
+                    return Err(busy.mutex.key().busy_error(operation).with_member(busy.label));
                 }
                 Err(error) => {
                     roll_back(acquired, timeout).await;
