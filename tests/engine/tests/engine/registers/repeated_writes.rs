@@ -9,7 +9,7 @@ use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, Session};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::MARKS;
 use crate::fixture::*;
@@ -46,7 +46,8 @@ impl RetryingProxy {
             self.first_copy.notified().await;
             event.await;
         };
-        tokio::join!(call, between).0
+        let (output, ()) = tokio::join!(timeout(secs(60), call), between);
+        output.expect("the call keeps writing")
     }
 }
 
