@@ -107,8 +107,14 @@ pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {
 }
 
 /// Enqueues an exclusive entry and returns its order.
+///
+/// Like the engine, it tries again if the reply is lost. That can happen just after an outage, when
+/// a short connection that renews the session takes it over once more.
 pub(crate) async fn enqueue_exclusive(queue: &dyn Queue, attempt: AttemptId) -> u64 {
-    try_enqueue(queue, attempt).await.unwrap()
+    match try_enqueue(queue, attempt).await {
+        Err(error) if error.is_transient() => try_enqueue(queue, attempt).await.unwrap(),
+        outcome => outcome.unwrap(),
+    }
 }
 
 /// Enqueues an exclusive entry, and returns its order and the contenders in the reply.

@@ -175,9 +175,7 @@ async fn a_session_is_renewed_during_the_reconnect_backoff() {
     let ids = AttemptIds::new().unwrap();
     let session = open_and_disconnect(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
-
-    // The client reconnects, and the session works. A short connection that is still under way can
-    // take the session over once more, which loses the reply.
+    // The client reconnects, and the session works.
     let queue = session.queue(&lock(&ns, "a"));
     soon(retry_transient(async || try_enqueue(&*queue, ids.next()).await)).await;
 }
@@ -261,9 +259,10 @@ async fn holders_and_waiters_survive_a_leader_crash() {
     soon(gone).await.unwrap();
 
     let z = ids.next();
-    let third = soon(enqueue_exclusive(&*qa, z)).await;
+    let third = soon(retry_transient(async || try_enqueue(&*qa, z).await)).await;
     assert!(first < second && second < third, "tokens increase across leader changes");
-    assert_eq!(attempts(&*qb).await, [y, z]);
+    let entries = soon(retry_transient(async || qb.entries().await)).await;
+    assert!(entries.iter().map(|entry| entry.attempt).eq([y, z]), "{entries:?}");
     assert!(a.liveness().is_alive() && b.liveness().is_alive());
 }
 
