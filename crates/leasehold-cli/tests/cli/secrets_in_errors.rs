@@ -50,7 +50,8 @@ impl Mangler {
     fn mangle(&self, text: &str) -> String {
         let places: Vec<_> = text.match_indices(|c| ":/@?&=,; \n".contains(c)).collect();
         let (at, old) = self.pick(&places);
-        let (before, after) = (&text[..at], &text[at + old.len()..]);
+        let before = &text[..at];
+        let after = &text[at + old.len()..];
         let new = self.pick(&SEPARATORS);
 
         match self.pick(&[0, 0, 1, 2, 3]) {
