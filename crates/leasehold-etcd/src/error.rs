@@ -221,6 +221,12 @@ pub(crate) fn backend_error(
     explained.with_source(error)
 }
 
+/// Returns `true` if etcd rejected a request because its database is full.
+pub(crate) fn is_database_full(error: &BackendError) -> bool {
+    let source = error.source().and_then(|source| source.downcast_ref());
+    source.is_some_and(|source| ErrorClass::of(source) == ErrorClass::NoSpace)
+}
+
 /// Returns the error for a reply that violates the protocol.
 pub(crate) fn corrupt(what: &str) -> BackendError {
     BackendError::new(BackendErrorKind::Corrupt, format!("{what}: unexpected response from etcd"))

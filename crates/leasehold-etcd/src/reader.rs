@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPath, VersionedValue, async_trait, scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPath, VersionedValue, async_trait,
+    scan_registers,
 };
 
 use crate::connection::{Connection, listing};
 use crate::queue::keys::{self, Keyspace, Layout};
-use crate::register;
+use crate::{batch, register};
 
 pub(crate) struct EtcdReader {
     pub(crate) connection: Arc<Connection>,
@@ -51,6 +52,14 @@ impl Reader for EtcdReader {
         let is_format = *register == KeyPath::format_version(&self.keyspace.namespace);
         let what = if is_format { "connection" } else { "reading a register" };
         register::read(&self.connection, what, &self.keyspace.key(register)).await
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        batch::read(&self.connection, &self.keyspace, reads, |_, _| None).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        batch::register_matches(&self.connection, &self.keyspace.key(register), seen).await
     }
 
     async fn registers(

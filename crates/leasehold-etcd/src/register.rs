@@ -14,7 +14,7 @@
 //! etcd counts every key in a range, even beyond the request's limit. To list records, we therefore
 //! start with a narrow range of hashes and move on to wider ones only if we need more keys.
 
-use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPage, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, VersionedValue, check_deletable,
@@ -47,8 +47,12 @@ pub(crate) async fn read(
             async move { kv.get(key, None).await }
         })
         .await?;
+    content(what, response.kvs())
+}
 
-    let Some(kv) = response.kvs().first() else { return Ok(None) };
+/// Converts the keys that a read of a register returned.
+pub(crate) fn content(what: &str, kvs: &[KeyValue]) -> Result<Option<VersionedValue>, BackendError> {
+    let Some(kv) = kvs.first() else { return Ok(None) };
     let version = keys::revision(kv.mod_revision()).ok_or_else(|| corrupt(what))?;
     Ok(Some(VersionedValue { value: kv.value().to_vec().into(), version }))
 }

@@ -22,9 +22,9 @@ use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Request, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, Finding,
-    GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
-    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
+    Finding, Fingerprint, GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry,
+    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -150,6 +150,8 @@ impl<S: Store> Store for FaultyStore<S> {
         ReadOnly queues(kind: KeyKind, prefix: &str) -> Vec<String>;
         ReadOnly own_entries() -> Vec<OwnEntry>;
         ReadOnly read(register: &KeyPath) -> Option<VersionedValue>;
+        ReadOnly read_batch(reads: &[BatchRead]) -> Vec<Option<BatchAnswer>>;
+        ReadOnly register_matches(register: &KeyPath, seen: &Fingerprint) -> bool;
         AtMostOnce write(register: &KeyPath, write: RegisterWrite) -> RegisterWriteOutcome;
         AtMostOnce delete(register: &KeyPath, version: u64) -> DeleteOutcome;
         ReadOnly register_keys(kind: KeyKind, page: KeyPage) -> Vec<Vec<u8>>;

@@ -4,8 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use futures_util::{StreamExt, stream};
-use leasehold::admin::{Admin, ContenderInfo};
+use leasehold::admin::{Admin, ContenderInfo, QueueInfo};
 use leasehold::{Coordinator, FencingToken};
 use leasehold_core::backend::Backoff;
 use tokio::time::sleep;
@@ -20,8 +19,6 @@ use crate::progress::REFRESH_INTERVAL;
 use crate::stored_names::StoredNames;
 
 /// The number of queues that are read at the same time.
-const CONCURRENT_READS: usize = 16;
-
 /// List the names that have a holder, a waiter or stored data
 ///
 /// For each name, shows the first holder, how long ago it joined the queue, and the number of
@@ -203,16 +200,11 @@ async fn read_queues(
 ) -> Result<Vec<Queue>, CliError> {
     let mut queues = Vec::new();
     for kind in RecipeArg::or_all(arguments.recipe) {
-        let listed = admin.names(kind.recipe(), &arguments.prefix).await;
-        let names = denials.skip(format!("the {} names", kind.cli_name()), listed)?;
-
-        let reads = stream::iter(names).map(async |name| {
-            let read = admin.contenders(kind.recipe(), &name).await;
-            (name, read)
-        });
-        let mut reads = reads.buffered(CONCURRENT_READS);
-        while let Some((name, read)) = reads.next().await {
-            let contenders = denials.skip(format!("the {} {name:?}", kind.cli_name()), read)?;
+        let listed = admin.queues(kind.recipe(), &arguments.prefix).await;
+        for QueueInfo { name, contenders, .. } in
+            denials.skip(format!("the {} names", kind.cli_name()), listed)?
+        {
+            let contenders = denials.skip(format!("the {} {name:?}", kind.cli_name()), contenders)?;
             queues.push(Queue { kind, name, contenders });
         }
     }

@@ -4,6 +4,7 @@
 mod contender_info;
 mod contender_state;
 mod queue_admin;
+mod queue_listing;
 mod queue_stream;
 mod stored;
 mod wait_chain;
@@ -14,6 +15,7 @@ use std::time::Duration;
 pub use contender_info::{ClaimsInfo, ContenderInfo, EntryDetails, EntryId, ParseEntryIdError};
 pub use contender_state::ContenderState;
 pub use queue_admin::Released;
+pub use queue_listing::QueueInfo;
 pub use queue_stream::QueueStream;
 pub use stored::Stored;
 pub use wait_chain::{WaitChain, WaitLink};
@@ -142,37 +144,6 @@ impl Admin {
     /// the cases described under [`Admin::layout`].
     pub fn watch(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
         QueueStream::open(&self.key(recipe, name)?, recipe)
-    }
-
-    /// Lists the queues of type `recipe` that have holders or waiters, sorted by name. Only names
-    /// that start with `prefix` are included.
-    ///
-    /// The prefix is matched as plain text. For example, the name `cachet` matches the prefix
-    /// `cache` but not `cache/`. Names are read in pages, which means that the list is not a
-    /// consistent snapshot. On ZooKeeper and Kubernetes, every name is downloaded once, whether or
-    /// not it matches. On other services, names that don't match add no cost.
-    ///
-    /// On ZooKeeper, a queue that you lack permission to read may be listed even if it is empty.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Admin::contenders`].
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    pub async fn names(&self, recipe: Recipe, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
-        let prefix = prefix.as_ref();
-        let kind = recipe.kind();
-        // The key's name is only used in errors.
-        let key = KeyHandle::new(self.coordinator.clone(), kind, prefix);
-        if let Some(layout) = self.layout {
-            let detail = format!("the paths of the {layout} layout cannot be listed");
-            return Err(key.error(ErrorKind::Unsupported, "list", &detail));
-        }
-
-        let paths = key.list_queues("list", kind, prefix).await?;
-        let mut names: Vec<_> = paths.iter().map(|path| path.name()).collect();
-        names.sort_unstable();
-        Ok(names)
     }
 
     /// Asks the current holders to release the lock, and returns the number of holders.

@@ -128,16 +128,25 @@ impl KeyHandle {
     /// Lists the contenders in queue order.
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
         let path = self.path("contenders")?;
-        let value_format = ValueFormat::of(&path);
-        let entries = self.entries("contenders", path).await?;
+        let entries = self.entries("contenders", path.clone()).await?;
+        Ok(self.describe_entries(recipe, &path, entries))
+    }
 
+    /// Describes all entries of the queue at `path`.
+    pub(super) fn describe_entries(
+        &self,
+        recipe: Recipe,
+        path: &KeyPath,
+        entries: Vec<Entry>,
+    ) -> Vec<ContenderInfo> {
+        let value_format = ValueFormat::of(path);
         let engine = self.coordinator().engine();
         let epoch = engine.epoch;
         let now = engine.options.clock.wall_time();
 
         let states = contender_states(recipe, &entries);
         let infos = entries.into_iter().zip(states);
-        Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
+        infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect()
     }
 
     /// Asks the holders to release the lock, and returns how many there are.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::{Admin, ContenderInfo, ContenderState};
+use super::{Admin, ContenderInfo, ContenderState, QueueInfo};
 use crate::contract::contenders::{Contender, Contenders};
 use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
@@ -118,9 +118,9 @@ impl Admin {
         let contenders = self.contenders(recipe, name).await?;
         let mut locks = vec![LockQueue { recipe, name: name.to_owned(), contenders }];
         if locks[FIRST_LOCK].contenders.iter().any(|contender| contender.details.is_some()) {
-            let mut names = self.blocking_names().await?;
-            names.retain(|(other_recipe, other)| *other_recipe != recipe || other != name);
-            locks.extend(self.read_locks(names).await?);
+            let mut others = self.blocking_locks().await?;
+            others.retain(|other| other.recipe != recipe || other.name != name);
+            locks.extend(others);
         }
 
         let graph = Graph::new(&locks);
@@ -146,14 +146,15 @@ impl Admin {
         Ok(WaitChain { links, deadlock: Graph::new(&again).cycle() })
     }
 
-    /// Lists the locks of the [`BLOCKING`] recipes.
-    async fn blocking_names(&self) -> Result<Vec<(Recipe, String)>, Error> {
-        let mut all = Vec::new();
+    /// Reads all locks of the [`BLOCKING`] recipes.
+    async fn blocking_locks(&self) -> Result<Vec<LockQueue>, Error> {
+        let mut locks = Vec::new();
         for recipe in BLOCKING {
-            let names = empty_if_denied(self.names(recipe, "").await)?;
-            all.extend(names.into_iter().map(|name| (recipe, name)));
+            for QueueInfo { name, contenders } in empty_if_denied(self.queues(recipe, "").await)? {
+                locks.push(LockQueue { recipe, name, contenders: empty_if_denied(contenders)? });
+            }
         }
-        Ok(all)
+        Ok(locks)
     }
 
     async fn read_lock(&self, recipe: Recipe, name: String) -> Result<LockQueue, Error> {

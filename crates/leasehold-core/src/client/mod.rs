@@ -1,5 +1,6 @@
 //! The coordinator, and the operations that recipes are built from.
 
+mod batch;
 pub(crate) mod builder;
 pub(crate) mod coordinator;
 mod diagnostics;

@@ -4,6 +4,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod backend_error;
+pub(crate) mod batch;
 pub(crate) mod client_layout;
 pub(crate) mod contenders;
 pub(crate) mod fencing_token;

@@ -10,7 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::backend::{ForeignQueueLayout, KeyKind, KeyPath, LockBackend, Queue, Session};
+use leasehold_core::backend::{
+    BackendError, BatchAnswer, BatchRead, ForeignQueueLayout, KeyKind, KeyPath, LockBackend, Queue, Recency,
+    Session,
+};
 use leasehold_core::config::Namespace;
 use leasehold_core::interop::ClientLayout;
 
@@ -155,18 +158,38 @@ impl TestService for ForeignLayoutService {
 }
 
 /// Puts the queues of a backend into this client layout.
+#[async_trait]
 impl BackendHooks for ClientLayout {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        // The backend lists its entries by their real paths.
-        if path.foreign_layout().is_some() {
-            return session.queue(path);
-        }
-        let (namespace, kind, _) = parts(path);
-        let namespace = Namespace::parse(namespace).expect("a valid namespace");
-        // Only the etcd layout allows a path without a leading slash.
-        let slash = if *self == Self::EtcdV3 { "" } else { "/" };
-        let there = format!("{slash}{}", prefixed_path(path));
-        let layout = ForeignQueueLayout::new(*self, kind);
-        session.queue(&KeyPath::verbatim(&namespace, layout, &there).expect("a valid path"))
+        session.queue(&path_in(*self, path))
     }
+
+    async fn read_batch(
+        &self,
+        session: &dyn Session,
+        reads: &[BatchRead],
+        recency: Recency,
+    ) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        let in_layout = |read: &BatchRead| match read {
+            BatchRead::Entries(path) => BatchRead::Entries(path_in(*self, path)),
+            BatchRead::Entry(path, attempt) => BatchRead::Entry(path_in(*self, path), *attempt),
+            BatchRead::Register(_) => read.clone(),
+        };
+        let reads: Vec<_> = reads.iter().map(in_layout).collect();
+        session.read_batch(&reads, recency).await
+    }
+}
+
+fn path_in(layout: ClientLayout, path: &KeyPath) -> KeyPath {
+    // The backend lists its entries by their real paths.
+    if path.foreign_layout().is_some() {
+        return path.clone();
+    }
+    let (namespace, kind, _) = parts(path);
+    let namespace = Namespace::parse(namespace).expect("a valid namespace");
+    // Only the etcd layout allows a path without a leading slash.
+    let slash = if layout == ClientLayout::EtcdV3 { "" } else { "/" };
+    let there = format!("{slash}{}", prefixed_path(path));
+    let layout = ForeignQueueLayout::new(layout, kind);
+    KeyPath::verbatim(&namespace, layout, &there).expect("a valid path")
 }

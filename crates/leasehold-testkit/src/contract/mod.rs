@@ -39,6 +39,8 @@
 //! * **`reload_register`** (Session 8). If this method fails to refresh a cached register, the only
 //!   symptom is that waiters wake up early or late. Even the `reconciliation` cases can miss such a
 //!   bug, because leasehold wakes the waiters after each reload anyway.
+//! * **The prefix of a fingerprint** (Session 12). It only matters if a restore reuses a version
+//!   while the session stays connected.
 //! * **`pending_expiry`** (Queue 12), which only matters for a service without a clock.
 //! * **The number of round trips, connections and events** (Queue 4; Session 3 and 10).
 //! * **The check of the stored format version** (LockBackend 5). If your backend is built on
@@ -47,6 +49,7 @@
 //!   service's own client.
 
 mod access;
+mod batches;
 mod deletion;
 mod enqueueing;
 mod entry_updates;
@@ -202,5 +205,9 @@ table! {
     register_listing::unusual_names_are_listed_and_deleted_independently "Session 9, Session 10"
     register_listing::listings_skip_foreign_data_and_nested_namespaces "Session 10"
     register_listing::concurrent_deletes_do_not_hide_other_registers "Session 10"
+    batches::a_batch_agrees_with_separate_reads "Session 11"
+    batches::a_full_batch_returns_long_queues_whole "Session 11"
+    batches::a_batch_of_the_largest_values_succeeds "Session 11"
+    batches::a_fingerprint_matches_until_the_register_changes "Session 12"
     model_based::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
 }

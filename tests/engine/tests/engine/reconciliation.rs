@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, LossReason};
+use leasehold::{Coordinator, ErrorKind, LossReason};
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::backend::{KeyKind, KeyPath, RegisterWrite};
 use leasehold_core::config::Namespace;
 use leasehold_testkit::is_busy;
 use tokio::time::{sleep, timeout};
@@ -126,7 +127,7 @@ async fn waiter_sees_a_lifted_barrier_despite_a_reused_version() {
     let path = KeyPath::new(&Namespace::default(), KeyKind::Barrier, "one").unwrap();
     let session = raw_session(&service.backend(), TTL).await;
     let value = session.read(&path).await.unwrap().unwrap().value;
-    let again = leasehold_core::backend::RegisterWrite { value, if_version: None, if_held: None };
+    let again = RegisterWrite { value, if_version: None, if_held: None };
     session.write(&path, again).await.unwrap();
     let seen = service.registers()[0].1.version;
     let waiting = tokio::spawn(async move { barrier.wait().await });
@@ -274,4 +275,92 @@ async fn a_watcher_sees_every_restored_value_within_a_ttl() {
     let restored =
         async { while stream.next().await.unwrap().iter().any(|member| member.value() != "old") {} };
     within(TTL, "the watcher sees the old values", restored).await;
+}
+
+/// Writes a value that starts with `text` and is too large to be compared as a whole.
+async fn write_large(coordinator: &Coordinator, text: &str) -> u64 {
+    coordinator.register("one").write(format!("{text:50000}")).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn watcher_sees_a_large_value_without_notifications() {
+    let (service, [writer]) = setup().await;
+    let watcher = connect_without_notifications(&service).await;
+    write_large(&writer, "old").await;
+    let mut values = watcher.register("one").watch().unwrap();
+    values.next().await.unwrap().unwrap();
+
+    let (_, new) = tokio::join!(write_large(&writer, "new"), within(TTL, "the new value", values.next()));
+    assert!(new.unwrap().unwrap().unwrap().value.starts_with(b"new"));
+}
+
+/// The raw values only differ at the end, so they have the same fingerprint. The stream isn't
+/// polled during the restore.
+#[tokio::test(start_paused = true)]
+async fn watcher_sees_a_large_value_despite_a_reused_fingerprint() {
+    let (service, [watcher]) = setup().await;
+    let path = KeyPath::new(&Namespace::default(), KeyKind::Register, "one").unwrap();
+    let session = raw_session(&service.backend(), TTL).await;
+    let write = async |text: &str| {
+        let value = format!("leasehold/1 -:0000000000000001\n{text:>50000}").into();
+        session.write(&path, RegisterWrite { value, if_version: None, if_held: None }).await.unwrap()
+    };
+
+    let backup = service.backup();
+    let forgotten = write("forgotten").await;
+    let mut values = watcher.register("one").watch().unwrap();
+    values.next().await.unwrap().unwrap();
+
+    service.restore(&backup);
+    assert_eq!(write("new").await, forgotten);
+    sleep(TTL).await;
+
+    let new = within(TTL, "the new value", values.next()).await;
+    assert!(new.unwrap().unwrap().unwrap().value.ends_with(b"new"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_does_not_wake_the_watcher_of_an_unchanged_register() {
+    let (service, [coordinator]) = setup().await;
+    coordinator.register("small").write("value").await.unwrap();
+    write_large(&coordinator, "value").await;
+    for name in ["small", "one", "missing"] {
+        let values = coordinator.register(name).watch().unwrap();
+        tokio::spawn(values.for_each(async |_| ()));
+    }
+    sleep(secs(1)).await;
+
+    assert_eq!(requests_in_a_ttl(&service).await, HashMap::from([(Operation::Read, 3 * 3)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_fails_once_its_reads_are_denied() {
+    let (service, [coordinator]) = setup().await;
+    let barrier = coordinator.barrier("one");
+    barrier.set().await.unwrap();
+    let waiting = tokio::spawn(async move { barrier.wait().await });
+    sleep(secs(1)).await;
+
+    inject(&service, Operation::Read, Fault::Deny);
+    let denied = within(TTL, "the wait ends", waiting).await.unwrap();
+    assert_eq!(denied.unwrap_err().kind(), ErrorKind::PermissionDenied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_finds_each_missed_value_in_rotation() {
+    const MEMBERS: u32 = 5;
+    let (service, [member]) = setup().await;
+    let watcher = connect_without_notifications(&service).await;
+    let group = member.group("one");
+    let memberships = join_all((0..MEMBERS).map(async |_| group.join("old").await.unwrap())).await;
+    let mut stream = watcher.group("one").watch().unwrap();
+    stream.next().await.unwrap();
+
+    for membership in &memberships {
+        membership.set_value("new").await.unwrap();
+    }
+
+    let all_new =
+        async { while stream.next().await.unwrap().iter().any(|member| member.value() != "new") {} };
+    within(TTL / 3 * MEMBERS + secs(1), "the watcher sees the new values", all_new).await;
 }

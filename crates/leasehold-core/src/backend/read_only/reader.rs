@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::contract::backend_error::BackendError;
+use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Entry;
 use crate::contract::session::VersionedValue;
@@ -36,6 +37,17 @@ pub trait Reader: Send + Sync + 'static {
 
     /// Reads a register.
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
+
+    /// Answers several reads at once. By default, the engine sends them separately.
+    async fn read_batch(&self, _reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        Ok(Vec::new())
+    }
+
+    /// Returns `true` if a register still has the given fingerprint. By default, this downloads the
+    /// value.
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        Ok(seen.matches(self.read(register).await?.as_ref()))
+    }
 
     /// Lists the next page of registers of the given kind.
     async fn registers(

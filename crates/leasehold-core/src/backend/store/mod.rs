@@ -31,6 +31,7 @@ pub use self::reply::{EnqueueReply, EntryRevision, LoadedQueue, ReplicaScope, Up
 pub use self::session::{NewSession, open_session};
 use super::replica::{EntryChange, RegisterState, WatchEvent};
 use crate::contract::backend_error::BackendError;
+use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
@@ -57,10 +58,11 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 ///
 /// # Wrapping a store
 ///
-/// `warnings` and `needs_polling` have default implementations. A wrapper that forgets to forward
-/// them still compiles, but hides the store's warnings. If the store needs polling, callers are
-/// also left waiting for notifications that never come. To catch this, put
-/// `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
+/// `warnings`, `needs_polling`, `read_batch` and `register_matches` have default implementations. A
+/// wrapper that forgets to forward them still compiles, but hides the store's warnings and makes
+/// reads more expensive. If the store needs polling, callers are also left waiting for
+/// notifications that never come. To catch this, put `#[warn(clippy::missing_trait_methods)]` on
+/// the wrapper's `impl` block.
 ///
 /// # Errors
 /// Methods fail with the general errors listed under `Session`. If the session has ended in the
@@ -159,6 +161,17 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads a register.
     fn read(&self, register: &KeyPath) -> impl Request<Option<VersionedValue>>;
+
+    /// Answers several reads at once. By default, the engine sends them separately.
+    fn read_batch(&self, _reads: &[BatchRead]) -> impl Request<Vec<Option<BatchAnswer>>> {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Returns `true` if a register still has the given fingerprint. By default, this downloads the
+    /// value.
+    fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> impl Request<bool> {
+        async { Ok(seen.matches(self.read(register).await?.as_ref())) }
+    }
 
     /// Writes a register, if the conditions are met.
     fn write(&self, register: &KeyPath, write: RegisterWrite) -> impl Request<RegisterWriteOutcome>;

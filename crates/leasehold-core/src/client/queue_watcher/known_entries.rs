@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. An entry is *known* from the time it is read until its watch fires. Forgetting an entry
-//!    aborts the watch.
+//! 1. An entry is *known* from the time it is read until its watch fires, or until reconciliation
+//!    finds that it differs. Forgetting an entry aborts the watch.
 //! 2. No change is missed, because each watch specifies the version that was read. An update lists
 //!    the queue before it reads the entries, so if anything changes in between, the watch on the
 //!    listing's revision fires immediately.
@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt, abortable, try_join_all};
@@ -21,7 +22,9 @@ use tokio::time::timeout;
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
+use crate::engine::reconciliation::{Awaited, ExpectedState, SeenEntry};
 
 /// If more entries than this need to be read, we list the whole queue instead, unless they make up
 /// only a small part of it.
@@ -44,8 +47,8 @@ pub(crate) enum WatchScope {
 pub(super) enum Trigger {
     /// All entries must be read again.
     Refresh,
-    /// An entry is due for its periodic check.
-    Rotation,
+    /// Reconciliation found an entry that differs.
+    Reconciliation,
     /// The backend reported a change. This is the only case in which we use the values from
     /// notifications instead of reading them.
     Notification,
@@ -54,11 +57,18 @@ pub(super) enum Trigger {
 /// The entries that don't need to be read again, each with its watch.
 pub(super) struct KnownEntries<'a> {
     queue: &'a dyn Queue,
+    path: Arc<KeyPath>,
+    expected: &'a ExpectedState,
     scope: WatchScope,
     reload_timeout: Duration,
     entries: BTreeMap<AttemptId, KnownEntry>,
-    waits: FuturesUnordered<Abortable<BoxFuture<'a, Result<AttemptId, BackendError>>>>,
-    last_in_rotation: Option<AttemptId>,
+    waits: FuturesUnordered<Abortable<BoxFuture<'a, Result<Change, BackendError>>>>,
+}
+
+/// An entry that may have changed, and how we found out.
+struct Change {
+    attempt: AttemptId,
+    trigger: Trigger,
 }
 
 struct KnownEntry {
@@ -79,14 +89,21 @@ pub(super) struct Listing<T> {
 }
 
 impl<'a> KnownEntries<'a> {
-    pub(super) fn new(queue: &'a dyn Queue, scope: WatchScope, reload_timeout: Duration) -> Self {
+    pub(super) fn new(
+        queue: &'a dyn Queue,
+        path: &KeyPath,
+        expected: &'a ExpectedState,
+        scope: WatchScope,
+        reload_timeout: Duration,
+    ) -> Self {
         Self {
             queue,
+            path: Arc::new(path.clone()),
+            expected,
             scope,
             reload_timeout,
             entries: BTreeMap::new(),
             waits: FuturesUnordered::new(),
-            last_in_rotation: None,
         }
     }
 
@@ -101,23 +118,8 @@ impl<'a> KnownEntries<'a> {
         let _ = timeout(self.reload_timeout, self.queue.reload()).await;
     }
 
-    /// Forgets the next entry in the rotation, or returns `false` if there are none. Like the
-    /// rotation over held entries, this one runs backwards.
-    pub(super) fn forget_next_in_rotation(&mut self) -> bool {
-        let earlier = match self.last_in_rotation {
-            Some(last) => self.entries.range(..last).next_back(),
-            None => None,
-        };
-        let next = earlier.or(self.entries.last_key_value());
-        self.last_in_rotation = next.map(|(attempt, _)| *attempt);
-
-        let Some(attempt) = self.last_in_rotation else { return false };
-        self.entries.remove(&attempt);
-        true
-    }
-
     /// Waits until an entry changes, and forgets all entries that have changed.
-    pub(super) async fn wait_changed(&mut self) -> Result<(), BackendError> {
+    pub(super) async fn wait_changed(&mut self) -> Result<Trigger, BackendError> {
         let first = loop {
             match self.waits.next().await {
                 Some(Ok(changed)) => break changed?,
@@ -125,14 +127,18 @@ impl<'a> KnownEntries<'a> {
                 None => pending().await,
             }
         };
-        self.entries.remove(&first);
+        self.entries.remove(&first.attempt);
 
+        let mut trigger = first.trigger;
         while let Some(Some(ended)) = self.waits.next().now_or_never() {
-            if let Ok(changed) = ended {
-                self.entries.remove(&changed?);
+            let Ok(changed) = ended else { continue };
+            let change = changed?;
+            self.entries.remove(&change.attempt);
+            if change.trigger == Trigger::Reconciliation {
+                trigger = change.trigger;
             }
         }
-        Ok(())
+        Ok(trigger)
     }
 
     /// Lists the queue and reads the unknown entries. Returns all entries.
@@ -224,8 +230,17 @@ impl<'a> KnownEntries<'a> {
         let queue = self.queue;
         let Entry { attempt, mode, version, .. } = entry;
         let target = WatchTarget::Entry { attempt, mode, version: Some(version) };
+        let outdated =
+            self.expected.wait_outdated(self.path.clone(), Awaited::ObservedEntry(SeenEntry::of(&entry)));
 
-        let changed = async move { queue.wait(QueueScope::Observed, target).await.map(|_| attempt) };
+        let changed = async move {
+            let trigger = tokio::select! {
+                biased;
+                notified = queue.wait(QueueScope::Observed, target) => notified.map(|_| Trigger::Notification)?,
+                () = outdated => Trigger::Reconciliation,
+            };
+            Ok(Change { attempt, trigger })
+        };
         let (changed, wait) = abortable(changed.boxed());
         self.waits.push(changed);
         self.entries.insert(attempt, KnownEntry { entry, wait });

@@ -8,8 +8,8 @@
 //!    new ticket. It takes the ticket before it reads, and lets a server that may be behind catch
 //!    up first.
 //! 3. Notifications can be lost even without a reconnection, in which case the session's
-//!    [reconciliation](crate::engine::reconciliation) repairs the listing. Three times per TTL, the
-//!    task also reads one entry in rotation, to detect a new value or a removed leader.
+//!    [reconciliation](crate::engine::reconciliation) repairs the listing. Each of its rounds also
+//!    compares one entry in rotation, to detect a new value or a removed leader.
 //! 4. The task only reads, so it can be dropped at any await.
 
 use std::convert::Infallible;
@@ -58,9 +58,7 @@ pub(super) struct QueueWatcher {
 struct WatchState<'a> {
     queue: &'a dyn Queue,
     known: KnownEntries<'a>,
-    reconnections: watch::Receiver<()>,
-    rotation_period: Duration,
-    rotate_at: Instant,
+    reconnections: watch::Receiver<u64>,
     probation: Probation,
 }
 
@@ -136,13 +134,11 @@ impl QueueWatcher {
     /// Publishes the states of the queue, until a request fails.
     async fn follow(&mut self, live: &LiveSession) -> Result<Infallible, BackendError> {
         let queue = live.session.queue(&self.path);
-        let period = period(live.session.ttl());
+        let reload_timeout = self.engine.request_timeout.min(period(live.session.ttl()));
         let mut watch_state = WatchState {
             queue: &*queue,
-            known: KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period)),
+            known: KnownEntries::new(&*queue, &self.path, &live.expected, self.scope, reload_timeout),
             reconnections: live.expected.reconnections(),
-            rotation_period: period,
-            rotate_at: Instant::now() + period,
             probation: Probation::NotBegun,
         };
 
@@ -190,14 +186,7 @@ impl QueueWatcher {
                     self.backoff = transient_backoff(&self.engine.random_source);
                     self.stall.end();
                 }
-                () = sleep_until(watch_state.rotate_at) => {
-                    watch_state.rotate_at = Instant::now() + watch_state.rotation_period;
-                    let has_forgotten = watch_state.known.forget_next_in_rotation();
-                    if has_forgotten {
-                        return Ok(Trigger::Rotation);
-                    }
-                }
-                changed = watch_state.known.wait_changed() => return changed.map(|()| Trigger::Notification),
+                changed = watch_state.known.wait_changed() => return changed,
                 changed = &mut listing_changed => return changed.map(|_| Trigger::Notification),
             }
         }

@@ -16,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use crate::contract::contenders::{AttemptId, AttemptIds, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{EnqueueStatus, Entry};
+use crate::contract::session::VersionedValue;
 use crate::util::sync::Mutex;
 
 /// What a waiter is waiting on.
@@ -23,10 +24,20 @@ use crate::util::sync::Mutex;
 pub(crate) enum Awaited {
     /// An entry. A round wakes the waiter if the entry differs.
     Entry(SeenEntry),
+    /// An entry whose value is observed. A round compares one of these per queue, in rotation.
+    ObservedEntry(SeenEntry),
     /// The whole queue. Every round wakes the waiter.
     Queue,
-    /// A register. Every round wakes the waiter.
-    Register,
+    /// A register. A round wakes the waiter if the content differs or wasn't given.
+    Register(Option<SeenRegister>),
+}
+
+/// A register as a waiter last saw it.
+#[derive(Debug, Clone)]
+pub(crate) struct SeenRegister {
+    pub(crate) content: Option<VersionedValue>,
+    /// The session's [reconnection count](ExpectedState::reconnection_count) before the read.
+    pub(crate) reconnections: u64,
 }
 
 /// An entry as a waiter last saw it. `None` matches anything.
@@ -39,6 +50,11 @@ pub(crate) struct SeenEntry {
 }
 
 impl SeenEntry {
+    pub(crate) fn of(entry: &Entry) -> Self {
+        let Entry { attempt, mode, version, .. } = *entry;
+        Self { attempt, mode, version: Some(version), value: Some(entry.value.clone()) }
+    }
+
     pub(super) fn matches(&self, entry: &Entry) -> bool {
         entry.mode == self.mode
             && self.version.is_none_or(|version| version == entry.version)
@@ -58,8 +74,8 @@ pub(super) struct Wait {
 pub(crate) struct ExpectedState {
     attempts: AttemptIds,
     table: Mutex<Table>,
-    /// Changed by the first round after a reconnection.
-    pub(super) reconnections: watch::Sender<()>,
+    /// The number of rounds that were the first after a reconnection.
+    reconnections: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -85,8 +101,17 @@ impl ExpectedState {
     }
 
     /// Subscribes to reconnections, after which the same version may refer to a different value.
-    pub(crate) fn reconnections(&self) -> watch::Receiver<()> {
+    pub(crate) fn reconnections(&self) -> watch::Receiver<u64> {
         self.reconnections.subscribe()
+    }
+
+    /// Returns a number that changes soon after each reconnection.
+    pub(crate) fn reconnection_count(&self) -> u64 {
+        *self.reconnections.borrow()
+    }
+
+    pub(super) fn record_reconnection(&self) {
+        self.reconnections.send_modify(|count| *count += 1);
     }
 
     /// Starts a new attempt, which owns its entry until the returned value is dropped.

@@ -5,6 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// Returns the time between two rounds.
+pub(crate) fn period(ttl: Duration) -> Duration {
+    // The upper limit keeps the arithmetic on instants from overflowing.
+    (ttl / 3).min(Duration::from_secs(3_600))
+}
+
 /// The time of the next round: after a period, or earlier after a failure or a reconnection.
 pub(super) struct RoundSchedule {
     period: Duration,

@@ -13,8 +13,6 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-
 use super::record::Record;
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
@@ -30,8 +28,6 @@ const LISTING_FACTOR: usize = 5;
 
 /// How many records are read in all, although each examined job gets at least one read.
 const READS: usize = 500;
-
-const CONCURRENT_READS: usize = 32;
 
 /// The first records of a namespace.
 struct Listing {
@@ -107,8 +103,8 @@ fn group_by_job(paths: Vec<KeyPath>) -> BTreeMap<String, Vec<KeyPath>> {
 
 /// Returns the fraction of the records in `sample` that never expire.
 async fn permanent_share(key: &KeyHandle, sample: &[KeyPath]) -> Result<f64, Error> {
-    let reads = stream::iter(sample).map(|path| key.read_register(OPERATION, path));
-    let stored: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
+    let stored = key.read_registers(OPERATION, sample).await?;
+    let stored: Vec<_> = stored.into_iter().collect::<Result<_, _>>()?;
 
     let records = stored.iter().flatten().filter_map(|stored| Record::decode(&stored.value));
     let permanent = records.filter(|record| record.expires_at.is_none()).count();

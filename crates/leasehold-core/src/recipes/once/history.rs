@@ -12,6 +12,7 @@
 //! 4. Dropping a future leaves nothing behind, except perhaps a deletion in flight.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -27,8 +28,11 @@ use crate::error::{Error, ErrorKind};
 
 const HISTORY: &str = "history";
 
-/// How many requests `history` sends concurrently.
-const CONCURRENT_READS: usize = 32;
+/// How many runners that appear to be dead `history` waits for at the same time.
+const CONCURRENT_CHECKS: usize = 32;
+
+/// The states of a job's occurrences, by name.
+type States = BTreeMap<Option<Arc<str>>, OccurrenceState>;
 
 /// An occurrence in the [history](Once::history) of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,8 +78,8 @@ impl Once {
     /// Failed and interrupted runs leave no record, so they don't appear in the list. Neither do
     /// occurrences whose records have expired.
     ///
-    /// This takes one request per occurrence, plus one for every 1,000 records across all jobs in
-    /// the namespace. The result is not an atomic snapshot.
+    /// The job's records are read in batches, after listing the names of all jobs' records in the
+    /// namespace. The result is not an atomic snapshot.
     ///
     /// On Kubernetes, if a runner appears to be dead, the call waits up to a minute for that
     /// runner's session to expire. A dead runner whose TTL is longer than a minute stays listed
@@ -89,20 +93,8 @@ impl Once {
     pub async fn history(&self) -> Result<Vec<Occurrence>, Error> {
         self.record_path(HISTORY)?;
 
-        let mut states = BTreeMap::new();
-        for kind in [KeyKind::OnceRun, KeyKind::Once] {
-            let jobs = self.listed_occurrences(kind).await?;
-            let reads = stream::iter(jobs).map(move |job| async move {
-                let state = match kind {
-                    KeyKind::OnceRun => job.running_state().await?,
-                    _ => job.recorded_state().await?,
-                };
-                Ok::<_, Error>(state.map(|state| (job.occurrence, state)))
-            });
-
-            let found: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
-            states.extend(found.into_iter().flatten());
-        }
+        let mut states = self.running_states().await?;
+        states.extend(self.recorded_states().await?);
 
         let mut history: Vec<_> = states
             .into_iter()
@@ -161,23 +153,23 @@ impl Once {
         Ok(true)
     }
 
-    /// Returns a handle for each occurrence that may have a run lock or a record.
-    async fn listed_occurrences(&self, kind: KeyKind) -> Result<Vec<Once>, Error> {
-        if self.occurrence.is_some() {
-            return Ok(vec![self.clone()]);
-        }
-
+    /// Returns the paths of the run locks or records that may exist.
+    async fn listed_paths(&self, kind: KeyKind) -> Result<Vec<KeyPath>, Error> {
         let prefix = join_names(self.name(), "");
-        let paths = match kind {
-            KeyKind::OnceRun => self.key.list_queues(HISTORY, kind, &prefix).await?,
-            _ => self.key.list_registers(HISTORY, kind, &prefix).await?,
-        };
+        match (kind, &self.occurrence) {
+            (KeyKind::OnceRun, Some(_)) => Ok(vec![self.runs.path(HISTORY)?]),
+            (KeyKind::OnceRun, None) => self.key.list_queues(HISTORY, kind, &prefix).await,
+            (_, Some(_)) => Ok(vec![self.record_path(HISTORY)?]),
+            (_, None) => self.key.list_registers(HISTORY, kind, &prefix).await,
+        }
+    }
 
-        let handle = |path: &KeyPath| match path.name().strip_prefix(&prefix)? {
-            "" => Some(self.clone()),
-            occurrence => Some(self.occurrence(occurrence)),
-        };
-        Ok(paths.iter().filter_map(handle).collect())
+    /// Returns the handle for the occurrence whose run lock or record is called `name`.
+    fn handle_for(&self, name: &str) -> Once {
+        match name.strip_prefix(&join_names(self.name(), "")) {
+            None | Some("") => self.clone(),
+            Some(occurrence) => self.occurrence(occurrence),
+        }
     }
 
     /// Waits for a [pending expiry](crate::backend::Queue::pending_expiry), so that short-lived
@@ -198,7 +190,16 @@ impl Once {
     }
 
     async fn runner(&self, operation: &'static str) -> Result<Option<ContenderInfo>, Error> {
-        let mut contenders = self.runs.contenders(Recipe::Once).await;
+        let contenders = self.runs.contenders(Recipe::Once).await;
+        self.live_runner(operation, contenders).await
+    }
+
+    /// Returns the first of `contenders`, or reads the lock again if that runner may be dead.
+    async fn live_runner(
+        &self,
+        operation: &'static str,
+        mut contenders: Result<Vec<ContenderInfo>, Error>,
+    ) -> Result<Option<ContenderInfo>, Error> {
         if contenders.as_ref().is_ok_and(|all| !all.is_empty()) {
             let has_waited = self.wait_for_runner_expiry(operation).await?;
             if has_waited {
@@ -210,15 +211,38 @@ impl Once {
         Ok(contenders.into_iter().next())
     }
 
-    async fn running_state(&self) -> Result<Option<OccurrenceState>, Error> {
-        Ok(self.runner(HISTORY).await?.map(OccurrenceState::Running))
+    async fn running_states(&self) -> Result<States, Error> {
+        let paths = self.listed_paths(KeyKind::OnceRun).await?;
+        let queues = self.key.read_contenders(HISTORY, Recipe::Once, &paths).await?;
+
+        let checks = stream::iter(queues).map(|queue| async move {
+            let job = self.handle_for(&queue.name);
+            let runner = job.live_runner(HISTORY, queue.contenders).await?;
+            Ok::<_, Error>(runner.map(|runner| (job.occurrence, OccurrenceState::Running(runner))))
+        });
+        let found: Vec<_> = checks.buffer_unordered(CONCURRENT_CHECKS).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
-    async fn recorded_state(&self) -> Result<Option<OccurrenceState>, Error> {
-        match self.read_completion(HISTORY).await {
-            Ok(completion) => Ok(completion.map(OccurrenceState::Completed)),
-            Err(error) if error.kind() == ErrorKind::Corrupt => Ok(Some(OccurrenceState::Damaged)),
-            Err(error) => Err(error),
+    async fn recorded_states(&self) -> Result<States, Error> {
+        let paths = self.listed_paths(KeyKind::Once).await?;
+        let records = self.key.read_registers(HISTORY, &paths).await?;
+
+        let mut states = States::new();
+        for (path, stored) in paths.iter().zip(records) {
+            let record = match stored {
+                Ok(None) => continue,
+                Ok(Some(stored)) => Record::decode(&stored.value),
+                Err(error) if error.kind() == ErrorKind::Corrupt => None,
+                Err(error) => return Err(error),
+            };
+            let state = match record {
+                Some(record) if self.is_expired(&record) => continue,
+                Some(record) => OccurrenceState::Completed(record.into()),
+                None => OccurrenceState::Damaged,
+            };
+            states.insert(self.handle_for(&path.name()).occurrence, state);
         }
+        Ok(states)
     }
 }

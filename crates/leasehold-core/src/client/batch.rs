@@ -1,0 +1,102 @@
+//! Reading many queues or registers, for the calls that list them.
+//!
+//! # Implementation
+//!
+//! 1. The batches are sent one after another, and each is retried on its own.
+//! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
+//!    and the size of each later one [depends on the previous reply](batch::size_after).
+//! 3. Dropping the future cancels the batch in flight.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+
+use crate::client::key_handle::KeyHandle;
+use crate::contract::backend_error::BackendError;
+use crate::contract::batch::{BatchAnswer, BatchRead, Recency};
+use crate::contract::key_path::KeyPath;
+use crate::contract::queue::Entry;
+use crate::contract::session::VersionedValue;
+use crate::engine::{LiveSession, batch};
+use crate::error::Error;
+
+impl KeyHandle {
+    /// Reads the entries of each queue. A queue that the service refuses to return has its own
+    /// error.
+    ///
+    /// # Errors
+    /// The same errors as [`KeyHandle::read_with_retry`].
+    pub(crate) async fn read_queues(
+        &self,
+        operation: &'static str,
+        queues: &[KeyPath],
+    ) -> Result<Vec<Result<Vec<Entry>, Error>>, Error> {
+        let reads: Vec<_> = queues.iter().cloned().map(BatchRead::Entries).collect();
+        let outcomes = self.read_in_batches(operation, &reads).await?;
+
+        let with_context = |(path, outcome): (&KeyPath, Result<BatchAnswer, _>)| {
+            outcome.map(BatchAnswer::into_entries).map_err(|error| self.error_at(path, operation, error))
+        };
+        Ok(queues.iter().zip(outcomes).map(with_context).collect())
+    }
+
+    /// Reads the current value of each register. A register that the service refuses to return has
+    /// its own error.
+    ///
+    /// # Errors
+    /// The same errors as [`KeyHandle::read_with_retry`].
+    pub(crate) async fn read_registers(
+        &self,
+        operation: &'static str,
+        registers: &[KeyPath],
+    ) -> Result<Vec<Result<Option<VersionedValue>, Error>>, Error> {
+        let reads: Vec<_> = registers.iter().cloned().map(BatchRead::Register).collect();
+        let outcomes = self.read_in_batches(operation, &reads).await?;
+
+        let with_context = |(path, outcome): (&KeyPath, Result<BatchAnswer, _>)| {
+            outcome.map(BatchAnswer::into_register).map_err(|error| self.error_at(path, operation, error))
+        };
+        Ok(registers.iter().zip(outcomes).map(with_context).collect())
+    }
+
+    async fn read_in_batches(
+        &self,
+        operation: &'static str,
+        mut unread: &[BatchRead],
+    ) -> Result<Vec<Result<BatchAnswer, BackendError>>, Error> {
+        let mut all = Vec::with_capacity(unread.len());
+        let mut batch_size = batch::FIRST_SIZE;
+
+        while !unread.is_empty() {
+            let (reads, rest) = unread.split_at(batch_size.min(unread.len()));
+            let reads = Arc::<[BatchRead]>::from(reads);
+            let outcomes = self.read_with_retry(operation, move |live| read(live, reads.clone())).await?;
+
+            batch_size = batch::size_after(&outcomes);
+            all.extend(outcomes);
+            unread = rest;
+        }
+        Ok(all)
+    }
+
+    fn error_at(&self, path: &KeyPath, operation: &'static str, error: BackendError) -> Error {
+        self.add_context(Error::from_backend(operation, Arc::new(error))).with_name(path.name())
+    }
+}
+
+/// Reads one batch, and fails as soon as it needs to be retried.
+async fn read(
+    live: Arc<LiveSession>,
+    reads: Arc<[BatchRead]>,
+) -> Result<Vec<Result<BatchAnswer, BackendError>>, BackendError> {
+    let mut pending = batch::read(&*live.session, &reads, Recency::Current).await?;
+
+    let mut outcomes = Vec::with_capacity(reads.len());
+    while let Some(outcome) = pending.next().await {
+        match outcome {
+            Err(error) if batch::is_retryable(&error) => return Err(error),
+            outcome => outcomes.push(outcome),
+        }
+    }
+    Ok(outcomes)
+}
