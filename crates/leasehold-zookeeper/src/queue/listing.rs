@@ -11,7 +11,7 @@
 //! update the directory's `pzxid`. This is why comparing sequences modulo 2³² would be wrong.
 //!
 //! A listing with such a sequence is sorted by creation zxid instead, which costs a request per
-//! entry (see [`Children::is_saturated`]). This lasts until the server deletes the empty directory.
+//! entry (see [`Children::is_saturated`]). This lasts until the empty directory is deleted.
 
 use std::collections::HashMap;
 

@@ -40,8 +40,11 @@ pub(crate) fn long_sync_limit_options() -> ServerOptions {
     ServerOptions::default().config_line("syncLimit=240")
 }
 
+/// Returns a backend that doesn't check for unused directories during a test, since that would add
+/// to the requests that many tests count.
 pub(crate) fn backend(endpoint: &str) -> ZooKeeperBackend {
-    ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap()
+    let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
+    backend.directory_grace_period(Duration::from_secs(24 * 60 * 60))
 }
 
 pub(crate) fn options(namespace: &Namespace) -> SessionOptions {

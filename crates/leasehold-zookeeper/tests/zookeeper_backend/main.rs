@@ -8,6 +8,7 @@ mod costs;
 mod current_answers;
 mod deadlines;
 mod defaults;
+mod directories;
 mod dns;
 mod dual_stack;
 mod entries;
