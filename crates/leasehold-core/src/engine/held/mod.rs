@@ -9,7 +9,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, select_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::contenders::AttemptId;
@@ -319,11 +319,11 @@ impl Hold for Held {
 
 /// Waits until any of the holds ends. Never completes if `holds` is empty.
 pub(crate) async fn any_lost(holds: impl Iterator<Item = &Held>) {
-    let ends: Vec<_> = holds.map(|held| held.lost().boxed()).collect();
+    let mut ends: FuturesUnordered<_> = holds.map(Held::lost).collect();
     if ends.is_empty() {
         return pending().await;
     }
-    select_all(ends).await;
+    ends.next().await;
 }
 
 impl fmt::Debug for Held {
