@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::held::CompositeHeld;
@@ -102,6 +103,11 @@ impl Drop for Acquired {
         for member in &self.held.state.holds(|_| true) {
             member.state().mark_leaving();
         }
+
+        // Release the first member last, so that its next holder finds the others free.
+        if let Some(MemberOwner::Guard(acquired)) = &mut self.owner {
+            acquired.reverse();
+        }
     }
 }
 
@@ -136,7 +142,10 @@ impl ReleaseReport {
 
 /// Appends the messages of the other errors.
 fn with_more(error: Error, more: impl IntoIterator<Item = Error>) -> Error {
-    let detail = more.into_iter().fold(error.detail().to_owned(), |detail, more| format!("{detail}; {more}"));
+    let mut detail = error.detail().to_owned();
+    for more in more {
+        detail.push_str(&format!("; {more}"));
+    }
     error.with_detail(detail)
 }
 
@@ -162,18 +171,24 @@ pub(crate) async fn release_members(
     let mut outcomes: Vec<_> = (acquired.iter())
         .map(|(label, guard)| (label.clone(), Err(guard.held().state().unconfirmed_release_error(None))))
         .collect();
+    let mut unconfirmed = outcomes.len();
+
+    // Unconstrained, or all ready releases are polled again each time tokio's budget runs out.
     let mut releases: FuturesUnordered<_> = (acquired.into_iter().enumerate())
-        .map(|(index, (_, guard))| async move { (index, guard.release().await) })
+        .map(|(index, (_, guard))| unconstrained(async move { (index, guard.release().await) }))
         .collect();
 
     let is_unconfirmed = |error: &Error| error.kind() != ErrorKind::Lost;
     while !releases.is_empty() {
-        let unconfirmed = outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_err_and(is_unconfirmed));
-        let give_up = if unconfirmed.count() <= tolerated { deadline } else { None };
+        let give_up = if unconfirmed <= tolerated { deadline } else { None };
 
         tokio::select! {
             biased;
             Some((index, outcome)) = releases.next() => {
+                if !outcome.as_ref().is_err_and(is_unconfirmed) {
+                    unconfirmed -= 1;
+                }
+
                 let (_label, recorded) = &mut outcomes[index];
                 *recorded = outcome;
             }

@@ -53,14 +53,7 @@ impl CompositeHeld {
     /// Returns `None` if no member matches, or if there are matching members in more than one
     /// namespace.
     pub fn member(&self, label: impl AsRef<str>, name: impl AsRef<str>) -> Option<CompositeMember> {
-        let label = label.as_ref();
-        let name = name.as_ref();
-        let mut found =
-            self.members().into_iter().filter(|member| member.label() == label && member.name() == name);
-
-        let member = found.next()?;
-        let is_ambiguous = found.next().is_some();
-        if is_ambiguous { None } else { Some(member) }
+        self.state.member(label.as_ref(), name.as_ref())
     }
 
     /// Returns the fencing token for one [member](CompositeHeld::member) of a multi-lock.

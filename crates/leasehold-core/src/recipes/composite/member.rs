@@ -33,6 +33,10 @@ impl CompositeMember {
         Self { label, namespace, name, hold, is_required: false }
     }
 
+    pub(super) fn lookup_key(&self) -> (&str, &str) {
+        (&self.label, &self.name)
+    }
+
     /// Returns the member's label.
     pub fn label(&self) -> &str {
         &self.label

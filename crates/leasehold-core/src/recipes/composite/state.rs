@@ -66,6 +66,8 @@ pub(crate) struct CompositeState {
     /// The number of members needed to hold the lock (m).
     pub(super) required: usize,
     members: Mutex<Members>,
+    /// The members' indices, sorted by label and name. The lock order also has the namespace.
+    lookup_order: Vec<usize>,
     ended: CancellationToken,
     /// Cancelled along with `ended`, or when so many coordinators are shutting down that too few
     /// members would remain.
@@ -88,14 +90,39 @@ impl CompositeState {
             member.is_required = needs_all;
         }
 
+        let mut lookup_order: Vec<_> = (0..members.len()).collect();
+        lookup_order.sort_by_key(|index| members[*index].lookup_key());
+
         let members = Mutex::new(Members { members, end: None });
         let ended = CancellationToken::new();
         let stop = CancellationToken::new();
-        Arc::new(Self { name, required, members, ended, stop, timer, is_watched: AtomicBool::new(false) })
+        Arc::new(Self {
+            name,
+            required,
+            members,
+            lookup_order,
+            ended,
+            stop,
+            timer,
+            is_watched: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn members(&self) -> Vec<CompositeMember> {
         self.members.lock().members.clone()
+    }
+
+    /// Returns the member with this label and name, if there is exactly one.
+    pub(super) fn member(&self, label: &str, name: &str) -> Option<CompositeMember> {
+        let locked = self.members.lock();
+        let key_of = |index: &usize| locked.members[*index].lookup_key();
+        let start = self.lookup_order.partition_point(|index| key_of(index) < (label, name));
+        let end = self.lookup_order.partition_point(|index| key_of(index) <= (label, name));
+
+        match self.lookup_order[start..end] {
+            [index] => Some(locked.members[index].clone()),
+            _ => None,
+        }
     }
 
     /// Returns the members' latest holds that pass `filter`.
