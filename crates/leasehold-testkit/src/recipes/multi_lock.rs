@@ -2,8 +2,8 @@
 //!
 //! The workspace's tests cover members on different services. These cases prove:
 //!
-//! * Members are always acquired in the order of label, namespace and name, so overlapping sets do
-//!   not deadlock.
+//! * Members are always waited for in the order of label, namespace and name, so overlapping sets
+//!   do not deadlock.
 //! * Each member is exclusive and has an increasing fencing token, looked up by label and name.
 //! * A failed attempt releases all members before returning.
 //! * A single deadline covers all members.
@@ -34,6 +34,7 @@ table! {
     a_ring_of_overlapping_sets_does_not_deadlock
     members_are_identified_by_label_namespace_and_name
     acquisition_is_all_or_nothing
+    a_large_set_only_holds_earlier_members_while_it_waits
     failing_to_lock_one_member_releases_the_others
     one_timeout_covers_all_members
     lock_and_release_can_be_dropped_at_every_poll
@@ -175,6 +176,32 @@ async fn acquisition_is_all_or_nothing(fixture: Fixture) {
 
     let guard = multi.try_lock().await.expect("free");
     drop(guard);
+    fixture.wait_until_empty().await;
+}
+
+async fn a_large_set_only_holds_earlier_members_while_it_waits(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let observer = fixture.observer().await;
+    let multi = multi_lock_of(&coordinator, &["a", "b", "c", "d", "e", "f"]);
+    let busy = other.mutex("c").lock().await.expect("locked");
+
+    let error = multi.try_lock().await.expect_err("busy");
+    assert_eq!((error.kind(), error.name()), (ErrorKind::Busy, Some("c")), "{error}");
+    assert_eq!(fixture.list_keys().await.len(), 1, "all members are released before the call returns");
+
+    let waiting = spawn(async move { multi.lock().await });
+    observer.wait_for_len("c", 2).await;
+    for name in ["a", "b"] {
+        assert!(is_busy(other.mutex(name).try_lock().await), "{name} stays locked");
+    }
+    for name in ["d", "e", "f"] {
+        acquire_and_release("a later member is released", other.mutex(name).lock()).await;
+    }
+
+    busy.release().await.expect("released");
+    let guard = granted("all are held", waiting).await;
+    guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
