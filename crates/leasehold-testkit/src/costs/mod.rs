@@ -19,6 +19,7 @@
 
 mod burst;
 mod locks;
+mod multi_lock;
 mod shared_state;
 
 use std::time::Duration;
@@ -43,6 +44,7 @@ crate::recipes::table! {
     shared_state::partition_join_traffic_is_at_most_linear_in_member_count [92]
     shared_state::watch_traffic_is_independent_of_local_watcher_count [93]
     shared_state::counter_traffic_is_at_most_linear_in_task_count [94]
+    multi_lock::multi_lock_traffic_is_at_most_linear_in_member_count [94]
     locks::job_traffic_is_independent_of_history_size [95]
     locks::job_traffic_is_at_most_linear_in_replica_count [96]
     locks::single_flight_traffic_is_at_most_linear_in_caller_count [96]
