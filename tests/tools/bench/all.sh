@@ -1,47 +1,75 @@
 #!/usr/bin/env bash
-# Installs and benchmarks the current servers, then generates all the pages and charts in `results`.
-# Takes over an hour on an idle machine.
+# Installs and benchmarks the current servers, then regenerates the pages and charts in `results`.
 #
 #     tests/tools/bench/all.sh [PART...] [-- OPTION...]
 #
-# The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle,
-# compare, highlights, recipes and packets. Each replaces only its own results. The last four don't
-# depend on samples from other parts, and `packets` requires root. `summary` only regenerates the
-# overview. Options are passed to `leasehold-bench run`. Set LEASEHOLD_BENCH_RESULTS to write the
-# results to a different directory.
+# Without a part, this measures everything, which takes over an hour on an idle machine. A part is:
+#
+#     SERVICE/RUN  one run, which replaces only its own rows of the service's page:
+#                    etcd, zookeeper  network, recipes, cluster, packets, loopback, sessions, held
+#                    postgres, redis  network, loopback, sessions, held
+#                    kubernetes       network, sessions
+#     SERVICE      the whole page of one of those services, or of sqlite
+#     compare      the page of the `compare` example
+#     readme       the runs behind the etcd and ZooKeeper figures in the project's README
+#
+# The `packets` runs require root. Options are passed to `leasehold-bench run`, and override those
+# of the part. Set LEASEHOLD_BENCH_RESULTS to work on a copy of the results in another directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
 # The clients' versions are in programs/curator/pom.xml, programs/requirements.txt, Cargo.lock, and
 # the go.mod of tests/peers/go/benchmark and tests/peers/go/election.
 readonly servers=('etcd 3.7.5' 'zookeeper 3.10.0' 'postgres 18.6' 'redis 8.8.0' 'kubernetes 1.34.3')
-# These parts have their own pages, and their own sections of the overview.
-readonly sections=(highlights recipes packets)
-readonly all=(etcd zookeeper postgres redis sqlite kubernetes clusters loopback idle compare "${sections[@]}")
+# No two parts measure the same workload in the same setting.
+readonly all=(
+    {etcd,zookeeper}/{network,recipes,cluster,packets,loopback,sessions,held}
+    {postgres,redis}/{network,loopback,sessions,held}
+    kubernetes/{network,sessions}
+    sqlite
+    compare
+)
+readonly readme=(etcd/network zookeeper/network zookeeper/loopback compare)
 readonly results=${LEASEHOLD_BENCH_RESULTS:-tests/tools/bench/results}
 
-parts=() options=() failed=()
+usage() {
+    sed -n '4,17s/^# \?//p' tests/tools/bench/all.sh >&2
+    exit 2
+}
+
+names=() parts=() failed=()
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
-    [[ " ${all[*]} summary " == *" $1 "* ]] || { sed -n '5,11s/^# \?//p' tests/tools/bench/all.sh >&2; exit 2; }
-    parts+=("$1")
+    if [ "$1" = readme ]; then
+        names+=("${readme[@]}")
+    elif [[ $1 != *' '* && " ${all[*]} " == *" $1"[/\ ]* ]]; then
+        names+=("$1")
+    else
+        usage
+    fi
     shift
 done
 options=("${@:2}")
 
+for part in "${all[@]}"; do
+    if [[ ${#names[@]} -eq 0 || " ${names[*]} " == *" $part "* || " ${names[*]} " == *" ${part%/*} "* ]]; then
+        parts+=("$part")
+    fi
+done
+
 bench() { cargo run --quiet --locked --release --package leasehold-bench -- "$@"; }
 
-# A failed run does not stop the other runs.
-run() { bench run "$@" --results "$results" "${options[@]}" >/dev/null || failed+=("$part: run $*"); }
+run() { bench run "${part%/*}" "$@" --results "$results" "${options[@]}" >/dev/null; }
 
 compare() {
-    local output jar
+    local output jar version
     output=$(ci/compare.sh) || return
     jar=$(basename "${LEASEHOLD_ZOOKEEPER_CLASSPATH%\*}"zookeeper-[0-9]*.jar .jar)
+    version=$(cargo pkgid --package leasehold)
     cat >"$results/compare.md" <<PAGE
 # The \`compare\` example
 
 This is the output of \`ci/compare.sh\` from $(date --utc +%F), on $(nproc) cores, over loopback, with data on disk.
-The servers were etcd $("$LEASEHOLD_ETCD_BIN" --version | sed -n 's/^etcd Version: //p') and ZooKeeper ${jar#*-}.
+It measured leasehold ${version##*[#@]} with etcd $("$LEASEHOLD_ETCD_BIN" --version | sed -n 's/^etcd Version: //p') and ZooKeeper ${jar#*-}.
 
 $(grep '^|' <<<"$output")
 
@@ -52,88 +80,57 @@ PAGE
 }
 
 measure() {
-    local service
+    # A mutex has only 8 grants per second with delayed packets, so a turn must be long.
+    local packets=(--setting packets --measure 'contention,permits' --contenders 8 --work 100)
+    packets+=(--seconds 8 --turns 2 --only leasehold)
+
     case $part in
-        etcd | zookeeper) run "$part" ;;
-        postgres | redis) run "$part" --measure free,contention,permits,takeover,at-once ;;
-        sqlite) run sqlite --measure free,contention,permits,handoff,takeover,at-once --contenders 2,8,32 ;;
         # The API server cannot serve 1,000 locks at once within the request timeout.
-        kubernetes) run kubernetes --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
-        clusters) for service in etcd zookeeper; do run "$service" --setting cluster --contenders 8; done ;;
-        loopback)
-            for service in etcd zookeeper postgres redis; do
-                run "$service" --setting loopback --measure free,contention,group --contenders 8 --work 0 --turns 3
-            done
-            ;;
-        # Each measurement gets a new server, because we measure how much its memory grows.
-        idle)
-            for service in etcd zookeeper postgres redis; do
-                run "$service" --setting loopback --measure sessions --only leasehold --warm 0
-                run "$service" --setting loopback --measure held --only leasehold --warm 0
-            done
-            run kubernetes --setting loopback --measure sessions --only leasehold --sessions 30,100
-            ;;
-        compare) compare || failed+=(compare) ;;
-        highlights)
-            local highlights=(--section highlights --work 5 --only leasehold)
-            highlights+=(--measure 'free,contention,permits,takeover,at-once')
-            run etcd "${highlights[@]}" --only "Go client" --only "etcd's lock call" --contenders 8,128
-            run zookeeper "${highlights[@]}" --only Curator --contenders 8
-            run zookeeper --section highlights --only leasehold --only Curator --setting loopback --measure group --turns 3
-            ;;
-        recipes)
-            local recipes=(--section recipes --measure 'recipes,permits,new-names')
-            run etcd "${recipes[@]}"
-            run zookeeper "${recipes[@]}" --only leasehold --only Curator --only 'the floor'
-            ;;
-        # A mutex has only 8 grants per second here, so a turn must be long.
-        packets)
-            local packets=(--section packets --setting packets --measure 'contention,permits')
-            packets+=(--contenders 8 --work 100 --seconds 8 --turns 2 --only leasehold)
-            run etcd "${packets[@]}" --only "Go client"
-            run zookeeper "${packets[@]}" --only Curator
-            ;;
+        kubernetes/network) run --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
+        */network) run --measure free,contention,permits,takeover,at-once ;;
+        etcd/recipes) run --measure recipes,new-names ;;
+        zookeeper/recipes) run --measure recipes,new-names --only leasehold --only Curator --only 'the floor' ;;
+        */cluster) run --setting cluster --contenders 8 ;;
+        etcd/packets) run "${packets[@]}" --only 'Go client' ;;
+        zookeeper/packets) run "${packets[@]}" --only Curator ;;
+        */loopback) run --setting loopback --measure free,contention,group --contenders 8 --work 0 --turns 3 ;;
+        # Each idle measurement gets a new server, because we measure how much its memory grows.
+        kubernetes/sessions) run --setting loopback --measure sessions --only leasehold --sessions 30,100 ;;
+        */sessions | */held) run --setting loopback --measure "${part#*/}" --only leasehold --warm 0 ;;
+        sqlite) run --measure free,contention,permits,handoff,takeover,at-once --contenders 2,8,32 ;;
+        compare) compare ;;
     esac
 }
 
-# Succeeds if the requested parts need only etcd and ZooKeeper, and no samples from other parts.
-are_standalone() {
-    local part
-    for part in "${parts[@]:-all}"; do
-        [[ " compare ${sections[*]} " == *" $part "* ]] || return 1
-    done
+is_needed() { # SERVER
+    case $1 in
+        etcd) [[ ${parts[*]} =~ etcd|kubernetes|compare ]] ;;
+        zookeeper) [[ ${parts[*]} =~ zookeeper|compare ]] ;;
+        *) [[ ${parts[*]} == *"$1"* ]] ;;
+    esac
 }
 
 ci/install.sh test
 . ci/lib/installed.sh
 for server in "${servers[@]}"; do
-    if are_standalone && [[ $server != etcd* && $server != zookeeper* ]]; then
-        continue
+    if is_needed "${server% *}"; then
+        selected=$(ci/lib/servers.sh "${server% *}" "${server#* }")
+        export "${selected?}"
     fi
-    selected=$(ci/lib/servers.sh "${server% *}" "${server#* }")
-    export "${selected?}"
 done
 cargo build --locked --release --package leasehold-bench
 
 mkdir -p "$results"
-if [ ${#parts[@]} -eq 0 ]; then
-    parts=("${all[@]}")
-    rm -f "$results"/*.{json,svg}
-fi
+[ -e "$results/README.md" ] || cp tests/tools/bench/results/* "$results"
+
+# A failed part keeps its old results, and does not stop the others.
 for part in "${parts[@]}"; do
     echo "== $part, after $((SECONDS / 60)) minutes" >&2
-    measure
+    measure || failed+=("$part")
 done
-if [ ${#failed[@]} -gt 0 ]; then
-    printf 'repeat the failed part %s\n' "${failed[@]}" >&2
-    exit 1
-fi
+bench summarize --results "$results" || failed+=('the overview')
 
-[ -e "$results/README.md" ] || cp tests/tools/bench/results/README.md "$results"
-if are_standalone; then
-    for part in "${parts[@]}"; do
-        [ "$part" = compare ] || bench summarize --results "$results" --section "$part"
-    done
-else
-    bench summarize --results "$results"
+if [ ${#failed[@]} -gt 0 ]; then
+    printf 'failed: %s\n' "${failed[@]}" >&2
+    exit 1
 fi

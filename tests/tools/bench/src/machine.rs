@@ -18,8 +18,14 @@ pub(crate) fn facts() -> Facts {
         ("compiler", first_output_line("rustc", &["--version"])),
         ("build", if cfg!(debug_assertions) { "debug" } else { "release" }.into()),
         ("day", first_output_line("date", &["--utc", "+%F"])),
-        ("command", format!("`{}`", std::env::args().skip(1).collect::<Vec<_>>().join(" "))),
+        ("command", format!("`{}`", arguments())),
     ]
+}
+
+/// Returns the program's arguments as you would type them.
+fn arguments() -> String {
+    let quote = |word: String| if word.contains(' ') { format!("\"{word}\"") } else { word };
+    std::env::args().skip(1).map(quote).collect::<Vec<_>>().join(" ")
 }
 
 /// A monitor of background load during a run.

@@ -37,8 +37,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> ExitCode {
     let outcome = match Command::parse() {
         Command::Run(options) => run(&options).await,
-        Command::Summarize { results, section: None } => summary::write(&results),
-        Command::Summarize { results, section: Some(section) } => summary::write_section(&results, section),
+        Command::Summarize { results } => summary::write(&results),
         Command::Relay { server, packets } => relay::serve(server, packets).await,
         Command::Hold { library, address } => takeover::serve(library, &address).await,
     };
@@ -58,7 +57,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
 
     fs::create_dir_all(&options.results)?;
-    let path = results::page_path(&options.results, options.service, options.section);
+    let path = results::page_path(&options.results, options.service);
     let mut results = Results::read(&path)?;
     results.merge(run::run(options).await?);
     results.write(&path)?;

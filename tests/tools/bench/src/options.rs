@@ -5,7 +5,7 @@ use std::num::{NonZeroUsize, ParseIntError};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::{ArgAction, ValueEnum};
 use leasehold_fixtures::servers::{ServerOptions, Storage};
 use serde::{Deserialize, Serialize};
 
@@ -13,19 +13,16 @@ use crate::Failure;
 use crate::contest::Contest;
 use crate::peers::Library;
 
-const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
+pub(crate) const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
 
 #[derive(clap::Parser)]
 pub(crate) enum Command {
     Run(Box<Options>),
-    /// Writes the overview of all services, and its charts
+    /// Generates all pages and charts from the stored results, without measuring anything
     Summarize {
         /// The directory with the results of all runs
         #[arg(long, default_value = RESULTS)]
         results: PathBuf,
-        /// Write only this section, which needs no other results
-        #[arg(long)]
-        section: Option<Section>,
     },
     #[command(hide = true)]
     Relay {
@@ -50,14 +47,6 @@ pub(crate) enum Service {
     Redis,
     Sqlite,
     Kubernetes,
-}
-
-/// A section of the overview with its own samples and pages, so that it can be measured alone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Section {
-    Highlights,
-    Recipes,
-    Packets,
 }
 
 /// The conditions of a run.
@@ -125,7 +114,8 @@ pub(crate) enum Measurement {
 type Numbers = Vec<usize>;
 
 /// Starts a server, measures all peers on it, and prints a page. Writes the page to
-/// `results/<service>.md`, with its samples. A partial run replaces only its results.
+/// `results/<service>.md`, and stores the results next to it. A partial run replaces only what it
+/// has measured.
 #[derive(clap::Args)]
 #[command(args_override_self = true)]
 pub(crate) struct Options {
@@ -137,7 +127,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "20", value_parser = clap::value_parser!(u64).range(1..=500))]
     round_trip: u64,
     /// The measurements, in the order of their execution
-    #[arg(long, value_delimiter = ',', default_value = "free,contention,takeover,at-once")]
+    #[arg(long, action = ArgAction::Set, value_delimiter = ',', default_value = "free,contention,takeover,at-once")]
     pub(crate) measure: Vec<Measurement>,
     /// Measure only this peer; may be repeated
     #[arg(long, value_name = "PEER")]
@@ -152,7 +142,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2,8,32,128", value_parser = numbers)]
     pub(crate) contenders: Numbers,
     /// Milliseconds under a contended lock
-    #[arg(long, value_delimiter = ',', default_value = "0,5")]
+    #[arg(long, action = ArgAction::Set, value_delimiter = ',', default_value = "0,5")]
     pub(crate) work: Vec<u64>,
     /// Permits of `permits`
     #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
@@ -188,9 +178,6 @@ pub(crate) struct Options {
     /// Acquisitions to warm up the JVMs of ZooKeeper and Curator; the setting `packets` has none
     #[arg(long, default_value = "12000")]
     pub(crate) warm: usize,
-    /// Write to `<service>-<section>.md`, for this section of the overview
-    #[arg(long)]
-    pub(crate) section: Option<Section>,
     /// The output directory
     #[arg(long, default_value = RESULTS)]
     pub(crate) results: PathBuf,
@@ -228,4 +215,20 @@ fn numbers(list: &str) -> Result<Numbers, ParseIntError> {
 
 fn seconds(text: &str) -> Result<Duration, Failure> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    /// `all.sh` appends its caller's options to those of a part.
+    #[test]
+    fn later_list_replaces_an_earlier_one() {
+        let line = "bench run etcd --measure free,held --work 0,5 --measure group,at-once --work 7";
+        let Command::Run(options) = Command::parse_from(line.split(' ')) else { panic!("not a run") };
+        assert_eq!(options.measure, [Measurement::Group, Measurement::AtOnce]);
+        assert_eq!(options.work, [7]);
+    }
 }

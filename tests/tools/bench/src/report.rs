@@ -2,25 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use crate::options::{self, Service};
-use crate::results::{Results, Run, Spread, Work};
+use crate::options::{self, Service, Setting};
+use crate::results::{Results, Row, Run, Spread, Work};
 
 /// Returns the page as Markdown, also readable in a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
     let mut page = format!(
         "# The cost of a lock: {}\n\n\
          Written by `leasehold-bench`; its [README](../README.md) describes the method. The figures are\n\
-         medians of the turns, with the range of the main figure.\n",
+         medians of the turns, with the range of the main figure. Each row names the version of leasehold\n\
+         and the [run](#the-runs) that measured it.\n",
         options::name(service)
     );
     for setting in results.runs.iter().map(|run| run.setting).collect::<BTreeSet<_>>() {
         page += &format!("\n## {}\n", setting.title());
-        let runs = results.runs.iter().filter(|run| run.setting == setting);
-        let works: BTreeSet<Work> = runs.flat_map(|run| &run.samples).map(|sample| sample.work).collect();
-        let works: Vec<_> =
-            works.into_iter().filter_map(|w| Some((w, results.run_of(setting, w)?))).collect();
-        for works in works.chunk_by(|a, b| heading(a.0).0 == heading(b.0).0) {
-            page += &format!("\n### {}\n\n{}", heading(works[0].0).0, measurements(works));
+        let works = Vec::from_iter(results.works(setting));
+        for works in works.chunk_by(|&a, &b| heading(a).0 == heading(b).0) {
+            page += &format!("\n### {}\n\n{}", heading(works[0]).0, measurements(results, setting, works));
         }
     }
     page + "\n## The runs\n\n" + &facts(&results.runs)
@@ -51,40 +49,49 @@ fn heading(work: Work) -> (String, Option<(&'static str, usize)>) {
 }
 
 /// Returns a table with a row per size and peer.
-fn measurements(works: &[(Work, &Run)]) -> String {
-    let mut rows: Vec<Vec<String>> = Vec::new();
-    for &(work, run) in works {
+fn measurements(results: &Results, setting: Setting, works: &[Work]) -> String {
+    let mut lines: Vec<Vec<String>> = Vec::new();
+    for &work in works {
         let size = heading(work).1;
-        let mut samples: Vec<_> = run.samples.iter().filter(|sample| sample.work == work).collect();
-        samples.dedup_by_key(|sample| &sample.peer);
+        let index = results.runs.iter().position(|run| run.has_measured(setting, work));
+        let index = index.expect("the workload has been measured");
+        let run = &results.runs[index];
 
-        for sample in samples {
-            let names = sample.values.iter().map(|(name, _)| name.as_str());
-            if rows.is_empty() {
-                let heads = size.map(|size| size.0).into_iter().chain(["peer"]).chain(names.clone());
-                rows.push(heads.map(str::to_owned).collect());
+        for row in run.rows.iter().filter(|row| row.work == work) {
+            if lines.is_empty() {
+                let mut heads = Vec::from_iter(size.map(|size| size.0));
+                heads.push("peer");
+                heads.extend(row.medians.iter().map(|(name, _)| name.as_str()));
+                heads.extend(["version", "run"]);
+                lines.push(heads.into_iter().map(str::to_owned).collect());
             }
 
-            let mut spreads = names.filter_map(|name| run.spread(work, &sample.peer, name));
-            let mut row: Vec<_> = size.map(|size| size.1.to_string()).into_iter().collect();
-            row.push(sample.peer.clone());
-            row.extend(spreads.next().map(with_range));
-            row.extend(
-                spreads.map(|spread| format!("{:.*}", decimals(spread.median, 3).min(2), spread.median)),
-            );
-            rows.push(row);
+            let mut line = Vec::from_iter(size.map(|size| size.1.to_string()));
+            line.push(row.peer.clone());
+            line.extend((0..row.medians.len()).map(|column| cell(row, column)));
+            line.extend([run.version().to_owned(), (index + 1).to_string()]);
+            lines.push(line);
         }
     }
 
-    table(&rows)
+    table(&lines)
+}
+
+/// Formats one of a row's figures. The overview uses this too, so it rounds in the same way.
+pub(crate) fn cell(row: &Row, column: usize) -> String {
+    if column == 0 {
+        return with_range(row.spread());
+    }
+    let median = row.medians[column].1;
+    format!("{median:.*}", decimals(median, 3).min(2))
 }
 
 /// Lists the facts that no two runs disagree on, then a row per run with its other facts.
 fn facts(runs: &[Run]) -> String {
     let mut text = String::new();
     let mut seen = BTreeSet::new();
-    let mut rows = vec![vec!["setting".to_owned()]];
-    rows.extend(runs.iter().map(|run| vec![format!("{:?}", run.setting)]));
+    let mut rows = vec![vec!["run".to_owned()]];
+    rows.extend((1..=runs.len()).map(|number| vec![number.to_string()]));
     for (name, fact) in runs.iter().flat_map(|run| &run.facts).filter(|(name, _)| seen.insert(name)) {
         if runs.iter().all(|run| run.fact(name).is_none_or(|own| own == fact)) {
             text += &format!("- {name}: {fact}\n");
@@ -109,7 +116,7 @@ pub(crate) fn number(value: f64, digits: i32) -> String {
     format!("{value:.*}", decimals(rounded, digits))
 }
 
-pub(crate) fn with_range(Spread { median, min, max }: Spread) -> String {
+fn with_range(Spread { median, min, max }: Spread) -> String {
     let [text, least, most] = [median, min, max].map(|value| number(value, 3));
     if least == most { text } else { format!("{text} ({least}–{most})") }
 }
@@ -129,7 +136,6 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::Setting;
     use crate::results::Sample;
 
     #[test]
@@ -139,22 +145,22 @@ mod tests {
     }
 
     #[test]
-    fn page_shows_all_results() {
-        let run = |command: &str, work, turns: &[(f64, f64)]| {
-            let facts = vec![("processor".into(), "abacus".into()), ("command".into(), command.into())];
+    fn each_row_names_its_version_and_run() {
+        let run = |version: &str, work, turns: &[(f64, f64)]| {
+            let facts = vec![("processor".into(), "abacus".into()), ("leasehold".into(), version.into())];
             let samples = turns.iter().map(|&(speed, requests)| {
                 let values = vec![("speed".into(), speed), ("requests".into(), requests)];
                 Sample { work, peer: "ours".into(), values }
             });
-            Run { setting: Setting::Network, facts, samples: samples.collect() }
+            Run { setting: Setting::Network, facts, rows: Row::from_samples(&Vec::from_iter(samples)) }
         };
         let runs = vec![
-            run("first", Work::AtOnce(50), &[(10.0, 2.0), (20.0, 3.0)]),
-            run("second", Work::AtOnce(9), &[(900.0, 0.0)]),
+            run("old", Work::AtOnce(50), &[(10.0, 2.0), (20.0, 3.0)]),
+            run("new", Work::AtOnce(9), &[(900.0, 0.0)]),
         ];
         let page = page(Service::Redis, &Results { runs }).replace(' ', "");
-        assert!(page.contains("|9|ours|900|0|\n|50|ours|15.0(10.0–20.0)|2.50|\n"), "{page}");
-        assert!(page.ends_with("|Network|first|\n|Network|second|\n"), "{page}");
+        assert!(page.contains("|9|ours|900|0|new|2|\n|50|ours|15.0(10.0–20.0)|2.50|old|1|\n"), "{page}");
+        assert!(page.ends_with("|1|old|\n|2|new|\n"), "{page}");
         assert_eq!(page.matches("abacus").count(), 1, "{page}");
     }
 }

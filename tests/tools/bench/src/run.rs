@@ -12,7 +12,7 @@ use crate::contest::{Contest, Recipe, USUAL_CLIENTS};
 use crate::options::{Measurement, Options, Service};
 use crate::peers::Peer;
 use crate::process::{self, ServerUsage};
-use crate::results::{Run, Sample, Values, Work};
+use crate::results::{Row, Run, Sample, Values, Work};
 use crate::services::{Counts, Setup, WATCHES_OPENED};
 use crate::takeover::{Takeover, restart};
 use crate::{Failure, machine};
@@ -51,7 +51,7 @@ pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
     facts.extend(monitor.end());
     let facts = facts.into_iter().map(|(name, fact)| (name.to_owned(), fact)).collect();
 
-    Ok(Run { setting: setup.setting, facts, samples })
+    Ok(Run { setting: setup.setting, facts, rows: Row::from_samples(&samples) })
 }
 
 fn workloads(options: &Options, measurement: Measurement) -> Vec<Work> {

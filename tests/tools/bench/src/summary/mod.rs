@@ -1,128 +1,56 @@
-//! The overview of all services, and its charts.
+//! Generates the overview, its charts and the services' pages from the stored results.
 //!
-//! The prose is in the folder `templates`. This file computes the `{name}` in a template.
+//! The overview measures nothing of its own: each of its figures is also on a service's page.
 
 mod sections;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 
-pub(crate) use self::sections::write_section;
-use crate::Failure;
 use crate::chart::{self, Line, Panel};
-use crate::contest::{Contest, LIMIT, RATE, Recipe, SHARE, USUAL_CLIENTS};
-use crate::options::Section;
-use crate::options::Service::{self, Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
-use crate::options::Setting::{self, Cluster, Loopback, Network};
-use crate::peers::{Foreign, Library};
-use crate::report::{number, table, with_range};
-use crate::results::{self, Results, Run, Spread, Work};
+use crate::contest::{Contest, Recipe};
+use crate::options::Service::{self, Etcd, Postgres, Redis, ZooKeeper};
+use crate::options::Setting::{self, Network};
+use crate::results::{self, Results, Run, Work};
 use crate::services::SERVER;
-
-/// A service, its setting, leasehold's lock, and the name of the other client.
-#[derive(Clone, Copy)]
-struct Pair(Service, Setting, Library, &'static str);
-
-const fn curator(setting: Setting) -> Pair {
-    Pair(ZooKeeper, setting, Library::Leasehold, Foreign::Curator.name())
-}
-
-/// The rows of the overview: the best-known client of each service.
-const PAIRS: [Pair; 7] = [
-    Pair(Etcd, Network, Library::Leasehold, Foreign::Go.name()),
-    Pair(Etcd, Cluster, Library::Leasehold, Foreign::Go.name()),
-    curator(Network),
-    curator(Cluster),
-    Pair(Postgres, Network, Library::Leasehold, Library::AdvisoryLock.name()),
-    Pair(Redis, Network, Library::Leasehold, Library::Rslock.name()),
-    Pair(Redis, Network, Library::SingleKey, Library::Rslock.name()),
-];
+use crate::{Failure, report};
 
 /// The most acquisitions of a mutex per second with 5 ms of work.
 const CEILING: f64 = 200.0;
 
-/// A workload, and the name of its compared figure.
-type Figure = (Work, &'static str);
-
-const fn contended(recipe: Recipe, work_ms: u64) -> Figure {
-    (Work::Contended(Contest::new(recipe, work_ms, USUAL_CLIENTS)), RATE)
-}
-
-/// The columns of the first table: the name in the template, the head, and the figure.
-const COLUMNS: [(&str, &str, Figure); 5] = [
-    ("free", "Uncontended lock", (Work::Free, "ms")),
-    ("working", "8 contenders, 5 ms of work", contended(Recipe::Mutex, 5)),
-    ("at-once", "1,000 locks at once", (Work::AtOnce(1_000), "locks/s")),
-    ("takeover", "Takeover after `kill -9`", (Work::Takeover, "seconds")),
-    ("restart", "Restart with the option `recovery_dir`", (Work::Restart, "seconds")),
-];
-
-/// A figure of leasehold and of another client, from the same run.
-struct Comparison {
-    /// The server and the other client, with their versions.
-    names: Vec<String>,
-    ours: Spread,
-    theirs: Spread,
-    /// The ratio of the medians. Above 1, leasehold is better.
-    ratio: String,
-}
-
 struct Summary(BTreeMap<Service, Results>);
 
-/// The texts for the `{name}` of a template.
-type Parts = Vec<(&'static str, String)>;
-
 pub(crate) fn write(directory: &Path) -> Result<(), Failure> {
-    let summary = Summary::read(directory, None)?;
-    let parts = summary.parts()?;
-
-    fs::write(directory.join("README.md"), fill(include_str!("../../templates/overview.md.in"), &parts))?;
-    for &section in Section::value_variants() {
-        write_section(directory, section)?;
+    for (path, text) in Summary::read(directory)?.files(directory)? {
+        fs::write(path, text)?;
     }
-    fs::write(directory.join("summary.svg"), summary.chart(5, "5 ms of work under the lock (at most 200)")?)?;
-    fs::write(directory.join("empty.svg"), summary.chart(0, "an empty critical section")?)?;
     Ok(())
 }
 
 impl Summary {
-    fn read(directory: &Path, section: Option<Section>) -> Result<Self, Failure> {
+    fn read(directory: &Path) -> Result<Self, Failure> {
         let mut all = BTreeMap::new();
         for &service in Service::value_variants() {
-            all.insert(service, Results::read(&results::page_path(directory, service, section))?);
+            all.insert(service, Results::read(&results::page_path(directory, service))?);
         }
         Ok(Self(all))
     }
 
-    fn parts(&self) -> Result<Parts, Failure> {
-        let mut parts = vec![("speed", self.ratios()?)];
-        let empty = ("empty", "", contended(Recipe::Mutex, 0));
-        for (name, _, figure) in COLUMNS.into_iter().chain([empty]) {
-            parts.push((name, self.details(PAIRS.map(|pair| (None, pair, figure)))?));
-        }
-
-        let group = [
-            ("A join, ms", (Work::Join(100), "ms")),
-            ("A join, requests", (Work::Join(100), "requests")),
-            ("A join, kB", (Work::Join(100), "kB")),
-            ("An idle member, requests per second", (Work::IdleGroup(100), "requests")),
-            ("An idle member, kB per second", (Work::IdleGroup(100), "kB")),
+    /// Returns the path and the text of each generated file.
+    fn files(&self, directory: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
+        let mut files = vec![
+            (directory.join("README.md"), self.overview()?),
+            (directory.join("summary.svg"), self.chart(5, "5 ms of work under the lock (at most 200)")?),
+            (directory.join("empty.svg"), self.chart(0, "an empty critical section")?),
         ];
-        let group = group.map(|(title, figure)| (Some(title.to_owned()), curator(Loopback), figure));
-        parts.push(("group", self.details(group)?));
-
-        let client_go = Pair(Kubernetes, Network, Library::Leasehold, Foreign::ClientGo.name());
-        let rows =
-            [("A handoff, ms", (Work::Handoff, "ms")), ("A takeover, seconds", (Work::Takeover, "seconds"))];
-        parts.push(("kubernetes", self.details(rows.map(|row| (Some(row.0.to_owned()), client_go, row.1)))?));
-
-        let run = self.run(Etcd, Network, Work::Free)?;
-        parts.push(("machine", run.fact("processor").unwrap_or_default().to_owned()));
-        parts.push(("version", with_version(run, Library::Leasehold.name())));
-        Ok(parts)
+        for (&service, results) in &self.0 {
+            files.push((results::page_path(directory, service), report::page(service, results)));
+        }
+        Ok(files)
     }
 
     fn run(&self, service: Service, setting: Setting, work: Work) -> Result<&Run, Failure> {
@@ -130,153 +58,95 @@ impl Summary {
         Ok(run.ok_or_else(|| format!("no result of {service:?}, {setting:?}, {work:?}; run all.sh"))?)
     }
 
-    fn compare(&self, pair: Pair, (work, figure): Figure) -> Result<Comparison, Failure> {
-        let Pair(service, setting, lock, other) = pair;
-        let run = self.run(service, setting, work)?;
-        let spread =
-            |peer| run.spread(work, peer, figure).ok_or(format!("no result of {peer}, {work:?}; run all.sh"));
-        let ours = spread(lock.name())?;
-        let theirs = spread(other)?;
-        let ratio =
-            if figure.ends_with("/s") { ours.median / theirs.median } else { theirs.median / ours.median };
-        let variant = match (setting, lock) {
-            (Cluster, _) => ", 3 members",
-            (_, Library::SingleKey) => ", `SingleKeyLock`",
-            _ => "",
-        };
-        let names = vec![run.fact(SERVER).unwrap_or_default().to_owned() + variant, with_version(run, other)];
-        Ok(Comparison { names, ours, theirs, ratio: number(ratio, 2) + "×" })
-    }
-
-    /// Returns the first table of the overview.
-    fn ratios(&self) -> Result<String, Failure> {
-        let heads = ["Server", "Compared with"].into_iter().chain(COLUMNS.map(|column| column.1));
-        let mut rows = vec![heads.map(str::to_owned).collect()];
-        for pair in PAIRS {
-            let mut row = self.compare(pair, COLUMNS[0].2)?.names;
-            for (_, head, figure) in COLUMNS {
-                let Comparison { names, ratio, .. } = self.compare(pair, figure)?;
-                if !row.starts_with(&names) {
-                    return Err(
-                        format!("{head:?} was measured with other versions: {names:?}; run all.sh").into()
-                    );
-                }
-                row.push(ratio);
-            }
-            rows.push(row);
-        }
-        Ok(table(&rows))
-    }
-
-    /// Returns a table with both sides of each ratio. A row without a title names its server. The
-    /// rows of a contention also have the limit.
-    fn details(
-        &self,
-        rows: impl IntoIterator<Item = (Option<String>, Pair, Figure)>,
-    ) -> Result<String, Failure> {
-        let heads = ["", "Compared with", "leasehold", "The other", "Ratio", "Limit", "Shares of the limit"];
-        let mut cells = vec![heads.map(str::to_owned).to_vec()];
-        for (title, pair, figure) in rows {
-            let Comparison { mut names, ours, theirs, ratio } = self.compare(pair, figure)?;
-            if let Some(title) = title {
-                names[0] = title;
-            }
-
-            let mut row = [names, vec![with_range(ours), with_range(theirs), ratio]].concat();
-            if let (work, RATE) = figure {
-                let limits = self.compare(pair, (work, LIMIT))?;
-                let shares = self.compare(pair, (work, SHARE))?;
-                row.push(number(limits.ours.median, 3));
-                row.push(format!("{} and {}", percent(shares.ours), percent(shares.theirs)));
-            }
-
-            cells[0].truncate(row.len());
-            cells.push(row);
-        }
-
-        Ok(table(&cells))
-    }
-
     /// Returns the chart of all mutexes on a single server.
     fn chart(&self, work_ms: u64, case: &str) -> Result<String, Failure> {
-        let panel = |service| {
-            let usual = contended(Recipe::Mutex, work_ms).0;
-            let run = self.run(service, Network, usual)?;
-            let mut peers: Vec<_> = run.samples.iter().filter(|s| s.work == usual).map(|s| &s.peer).collect();
-            peers.dedup();
-            let works: BTreeSet<Work> =
-                self.0[&service].runs.iter().flat_map(|r| &r.samples).map(|s| s.work).collect();
-
-            let lines = peers.into_iter().map(|peer| {
-                let points = works.iter().filter_map(|&work| match work {
-                    Work::Contended(contest)
-                        if (contest.recipe, contest.work_ms) == (Recipe::Mutex, work_ms) =>
-                    {
-                        Some((
-                            contest.clients,
-                            self.run(service, Network, work).ok()?.spread(work, peer, RATE)?,
-                        ))
-                    }
-                    _ => None,
-                });
-                Line { name: with_version(run, peer), points: points.collect() }
-            });
-            Ok(Panel { title: run.fact(SERVER).unwrap_or_default().to_owned(), lines: lines.collect() })
-        };
-
-        let panels =
-            [Etcd, ZooKeeper, Postgres, Redis].map(panel).into_iter().collect::<Result<Vec<_>, Failure>>()?;
+        let mut panels = Vec::new();
+        for service in [Etcd, ZooKeeper, Postgres, Redis] {
+            panels.push(self.panel(service, work_ms)?);
+        }
         Ok(chart::svg(&format!("Acquisitions of one mutex per second, with {case}"), CEILING, &panels)?)
     }
-}
 
-fn fill(template: &str, parts: &Parts) -> String {
-    let mut text = template.to_owned();
-    for (name, part) in parts {
-        text = text.replace(&format!("{{{name}}}"), part.trim_end());
+    fn panel(&self, service: Service, work_ms: u64) -> Result<Panel, Failure> {
+        let mut measured = Vec::new();
+        for work in self.0[&service].works(Network) {
+            if let Work::Contended(contest) = work
+                && contest == Contest::new(Recipe::Mutex, work_ms, contest.clients)
+            {
+                let run = self.run(service, Network, work)?;
+                let rows = run.rows.iter().filter(|row| row.work == work);
+                measured.extend(rows.map(|row| (contest.clients, run, row)));
+            }
+        }
+
+        let mut lines = Vec::new();
+        for peer in distinct(measured.iter().map(|(_, _, row)| row.peer.as_str())) {
+            let own = || measured.iter().filter(|(_, _, row)| row.peer == peer);
+            lines.push(Line {
+                name: with_versions(peer, own().map(|(_, run, _)| *run)),
+                points: own().map(|(clients, _, row)| (*clients, row.spread())).collect(),
+            });
+        }
+
+        let servers = distinct(measured.iter().filter_map(|(_, run, _)| run.fact(SERVER)));
+        Ok(Panel { title: servers.join(", "), lines })
     }
-    text
 }
 
-fn percent(share: Spread) -> String {
-    format!("{:.0} %", share.median)
+/// Returns the name of a peer with each version that the runs used, but without its runtime.
+fn with_versions<'a>(peer: &str, runs: impl IntoIterator<Item = &'a Run>) -> String {
+    let versions = distinct(runs.into_iter().filter_map(|run| run.fact(peer)?.split(',').next()));
+    if versions.is_empty() { peer.to_owned() } else { format!("{peer} {}", versions.join(", ")) }
 }
 
-/// Returns the name of a peer with its version, but without its runtime.
-fn with_version(run: &Run, peer: &str) -> String {
-    let version = run.fact(peer).and_then(|version| version.split(',').next());
-    version.map_or_else(|| peer.to_owned(), |version| format!("{peer} {version}"))
-}
-
-/// Replaces the text between the two comments `<!-- name -->` of a Markdown file.
-fn replace(path: &Path, name: &str, new: &str) -> Result<(), Failure> {
-    let text = fs::read_to_string(path)?;
-    let marker = format!("<!-- {name} -->\n");
-    let [before, _, after] = text.split(&marker).collect::<Vec<_>>()[..] else {
-        return Err(format!("{} lacks two lines {marker:?}", path.display()).into());
-    };
-    Ok(fs::write(path, [before, new, after].join(&marker))?)
+/// Returns the texts in their order, without repetitions.
+fn distinct<'a>(texts: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    texts.into_iter().filter(|text| seen.insert(*text)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::Sample;
+    use crate::options::RESULTS;
+    use crate::results::Row;
 
     #[test]
-    fn ratio_is_above_one_if_leasehold_is_better() {
-        let samples = [("leasehold", 2.0), ("Curator", 3.0)].map(|(peer, value)| Sample {
-            work: Work::Free,
-            peer: peer.into(),
-            values: vec![("ms".into(), value), (RATE.into(), value)],
+    fn committed_pages_match_the_stored_results() {
+        let directory = Path::new(RESULTS);
+        for (path, text) in Summary::read(directory).unwrap().files(directory).unwrap() {
+            let is_current = fs::read_to_string(&path).unwrap() == text;
+            assert!(is_current, "{} is out of date; run `leasehold-bench summarize`", path.display());
+        }
+    }
+
+    #[test]
+    fn repeated_scenario_has_one_value_and_names_its_version_everywhere() {
+        let mut summary = Summary::read(Path::new(RESULTS)).unwrap();
+        let work = Work::Contended(Contest::new(Recipe::Mutex, 5, 8));
+        let old = summary.run(Etcd, Network, work).unwrap();
+        let old_version = old.version().to_owned();
+
+        let mut facts = old.facts.clone();
+        facts.retain(|(name, _)| name != "leasehold");
+        facts.push(("leasehold".into(), "99.0.0".into()));
+        let rows = old.rows.iter().filter(|row| row.work == work).map(|row| {
+            let medians = row.medians.iter().map(|(name, _)| (name.clone(), 4321.0)).collect();
+            Row { work, peer: row.peer.clone(), medians, range: (4321.0, 4321.0) }
         });
-        let facts = vec![(SERVER.into(), "ZooKeeper 3".into()), ("Curator".into(), "5, Java 17".into())];
-        let runs = vec![Run { setting: Cluster, facts, samples: samples.into() }];
-        let summary = Summary([(ZooKeeper, Results { runs })].into());
-        let [time, rate] =
-            ["ms", RATE].map(|name| summary.compare(curator(Cluster), (Work::Free, name)).unwrap());
-        assert_eq!([time.ratio, rate.ratio], ["1.5×", "0.67×"]);
-        assert_eq!(time.names, ["ZooKeeper 3, 3 members", "Curator 5"]);
-        assert!(summary.compare(curator(Network), (Work::Free, "ms")).is_err());
+        let newer = Run { setting: Network, facts, rows: rows.collect() };
+        summary.0.get_mut(&Etcd).unwrap().merge(newer);
+
+        let files = BTreeMap::from_iter(summary.files(Path::new("")).unwrap());
+        for page in ["README.md", "etcd.md"] {
+            let text = &files[Path::new(page)];
+            let new_rows: Vec<_> = text.lines().filter(|line| line.contains("| 4321 ")).collect();
+            assert!(!new_rows.is_empty(), "{text}");
+            assert!(new_rows.iter().all(|row| row.contains("| 99.0.0 ")), "{text}");
+            assert!(text.contains(&format!("| {old_version} ")), "{text}");
+        }
+        for file in ["README.md", "summary.svg"] {
+            assert!(files[Path::new(file)].contains(", 99.0.0"), "{file} hides a mix of versions");
+        }
     }
 }
