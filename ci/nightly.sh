@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs the ignored tests and the checks that are too slow for ci/verify.sh.
-# tests/runs.md records the latest result of each step.
 #
 #     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
@@ -98,8 +97,7 @@ fleets() {
 
 # kubernetes VERSION
 kubernetes() {
-    # Each running case has its own API server. With eight of them on two cores, a case can take
-    # over ten times as long as it does alone, and time out.
+    # Each running case has its own API server, and eight of them on two cores make cases time out.
     local selected test_threads=4
     selected=$(ci/lib/servers.sh kubernetes "$1")
     export "${selected?}"
@@ -139,15 +137,17 @@ test_tools() {
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench "${programs[@]/#/--test=}" -- --include-ignored
 }
 
-# Checks the guide's tables against the results recorded by earlier steps.
+# Checks two tables against the results recorded by earlier steps: the guide's list of other
+# clients, and ci/conformance.md. The latter is the output of the `--document` command below. A
+# "yes" means that a test verifies the behaviour, and a number refers to the reason why none does.
 tables() {
     cargo build "${without_tools[@]}" --example quickstart --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
     "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
     "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres sqlite kubernetes
     "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis sqlite kubernetes |
-        diff - <(awk '/^<!-- table -->$/ { inside = !inside; next } inside' crates/leasehold/src/guide/conformance_table.md)
-    echo 'the tables of the guide agree with the record'
+        diff - ci/conformance.md
+    echo 'the tables agree with the record'
 }
 
 # Feeds random bytes to the decoders, then lets libFuzzer search for inputs that reach new code.
@@ -242,8 +242,8 @@ for service in etcd zookeeper redis postgres; do
     nightly "upgrade-$service" "$service" ci/steps/upgrade.sh --service "$service" --minutes 10
 done
 # These steps need newer servers. Debian's etcd 3.4 revokes renewed leases after a leader change.
-# With Debian's ZooKeeper 3.8.0, two servers logged transactions of a partitioned leader but never
-# served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
+# Debian's ZooKeeper 3.8.0 can log transactions of a partitioned leader but never serve them
+# (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
 nightly member-etcd 'etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/steps/versions.sh

@@ -11,7 +11,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // A persistent member rejoins automatically if its session is lost.
     let membership = servers.join_persistent("10.0.0.1:4000").await?;
 
-    // To follow membership changes, use `watch` or `events`.
+    // To follow changes, rebuild your routing table from `watch`. If you use `events` instead, key
+    // the table by `member.id()`, because a server that crashes and restarts is listed twice at the
+    // same address until its old session expires.
     for member in servers.members().await? {
         println!("process {} serves at {:?}", member.holder().pid, member.value());
     }

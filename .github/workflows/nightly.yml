@@ -77,7 +77,7 @@ jobs:
             target/fuzz/*-*
             target/mutants/log
 
-  # Checks the guide's tables against the results recorded by the jobs above.
+  # Checks the documented tables against the results recorded by the jobs above.
   tables:
     needs: step
     if: ${{ !cancelled() }}

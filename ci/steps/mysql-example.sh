@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/mysql-example
 export CARGO_TARGET_DIR=$target
 
-# The example isn't a supported backend, so keep it out of the record behind the guide's tables.
+# The example isn't a supported backend, so keep it out of the record that `tables` checks.
 export LEASEHOLD_RECORD=$target/conformance
 
 # Run the same cases as the command in the example's README. The large nightly workloads are meant

@@ -62,7 +62,7 @@ row() {
 write_table() {
     local document=$guide/$1.md table
     table=$(
-        echo "| Server | Also passed the conformance suites and a chaos run, on $(date +%F) |"
+        echo "| Server | Also passed the conformance suites and a chaos run |"
         printf '%s\n' '|---|---|' "${@:2}"
     )
     grep -qFx -- "$marker" "$document" || { echo "$document has no line $marker" >&2; return 1; }

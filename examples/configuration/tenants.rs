@@ -1,4 +1,13 @@
-//! Stores tenants and their settings in one register. See "Your own recipe" in the guide.
+//! Stores tenants and their settings in one register, and divides the tenants among processes.
+//!
+//! A process may skip intermediate values but always catches up, even after an outage. A running
+//! process ignores an invalid value, but at startup `serve` fails if the value is invalid or the
+//! service is unreachable. Exit in that case, so that your process gets restarted. During a rolling
+//! update, the old and new builds must both be able to decode every value.
+//!
+//! Every process receives the whole value on each change. Beyond about 100 kB, keep the settings in
+//! your database and only a version number in the register. Then hash the tenants into a fixed
+//! number of shards, and make each shard a partition item.
 //!
 //! # Implementation
 //!

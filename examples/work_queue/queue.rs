@@ -1,4 +1,31 @@
-//! A durable queue of keyed tasks. See "Your own recipe" in the guide.
+//! A durable queue of keyed tasks.
+//!
+//! Producers call `put` and handle `Put::Full`. Workers call `run`, which uses a fresh clone of the
+//! closure for every attempt. To copy this file, enable leasehold's `serde` feature and add
+//! `serde_json` and `serde` with its `derive` feature.
+//!
+//! # Guarantees
+//!
+//! - A stored task is retried until it succeeds or is replaced, so tasks must be idempotent.
+//! - Tasks with the same key never overlap, with the caveats that apply to any lock. `put` replaces
+//!   a waiting task with the same key, and the new task runs after any that is already running.
+//! - Tasks are spread across 16 lanes. Each lane starts its tasks in arrival order, but there is no
+//!   order between lanes.
+//! - A task that fails, panics or times out goes to the back of its lane. After a panic or three
+//!   consecutive failures, the lane reports the problem and backs off for up to 30 s.
+//!
+//! # Limits and costs
+//!
+//! - A slow or failing task delays its whole lane. If a task can never succeed, record that in your
+//!   database and return `Ok`. Decide by the kind of error or a deadline, not by `attempt`.
+//! - Anything that an attempt spawned keeps running after a timeout, and can overlap with the next.
+//! - The queue is only as durable as the service, so a Redis failover can lose tasks.
+//! - A lane holds 16 kB, and rejects new tasks when it is full.
+//! - Each task takes three writes that carry the whole lane, so enable automatic compaction on
+//!   etcd. A lane handles one write every two round trips, and faster producers hold up its worker.
+//!
+//! For priorities, delayed or long tasks, or a large backlog, use a message broker or a table with
+//! `FOR UPDATE SKIP LOCKED`.
 //!
 //! # Implementation
 //!

@@ -33,33 +33,38 @@ pub enum ErrorKind {
     /// If the service never replied to the call, you get [`Unavailable`](ErrorKind::Unavailable)
     /// instead.
     TimedOut,
-    /// The name is invalid. The error's source gives the reason.
+    /// The name is empty, exceeds 255 bytes, contains a control character or isn't a valid path in
+    /// another client's layout. The error's source gives the reason.
     InvalidName,
-    /// The URL or an option is invalid.
+    /// The URL or an option is invalid, or the service isn't set up as leasehold requires. For
+    /// example, a database or Kubernetes namespace is missing, or a Redis server may lose data.
     InvalidConfig,
     /// An argument is invalid. For example, the number of permits or parties is zero, a lock name
     /// appears twice, or you passed a lock that is held through another coordinator.
     InvalidArgument,
     /// Other clients have configured the same latch with a different count, or the same barrier
-    /// with a different number of parties.
+    /// with a different number of parties. Pick a new name whenever the number changes.
     Mismatch,
     /// One of the other parties at a double barrier died or disappeared without leaving the
-    /// barrier.
+    /// barrier. Start a new round with the survivors.
     PeerLost,
     /// The object is still in use and was not deleted. You can't delete a barrier that is set, a
     /// latch whose count is above zero, a double barrier that has parties, an occurrence that is
     /// running, or a schedule that has live replicas.
     InUse,
     /// The schedule that you tried to pause, resume or run doesn't exist. Nothing was changed.
+    /// A schedule is created by its first leader.
     NotFound,
     /// Your task was asked to stop, or the lock is no longer held. See
-    /// [`Hold::check_stop`](crate::Hold::check_stop).
+    /// [`Hold::check_stop`](crate::Hold::check_stop). Return this error from your closure.
     Stopped,
     /// While this [`SingleFlight`](crate::SingleFlight#failed-loads) call was waiting, two other
-    /// attempts to load the value failed. The loader that you passed to this call did not run.
+    /// attempts to load the value failed. The loader that you passed to this call did not run. A
+    /// later call will try again.
     LoadFailed,
-    /// The reply to a write was lost, so the write may or may not have been applied. Recipes never
-    /// return this error when acquiring a lock.
+    /// The reply to a write was lost, so the write may or may not have been applied. Read the state
+    /// to find out. You also get this error if a barrier or latch disappears while you are waiting
+    /// for it, but never when acquiring a lock.
     ///
     /// If you get this error when releasing a lock, the service did not confirm the release in
     /// time. The release continues in the background, and the lock is freed no later than the end
@@ -69,38 +74,45 @@ pub enum ErrorKind {
     UnknownScheme,
     /// Another backend already uses this scheme.
     SchemeTaken,
-    /// The backend for the URL's scheme was not compiled in.
+    /// The backend for the URL's scheme was not compiled in. Enable its Cargo feature.
     FeatureNotEnabled,
     /// The service was unreachable, was at capacity or did not reply in time. The call had no
-    /// effect, and nothing is held.
+    /// effect, and nothing is held. Check that the service has a leader and free space, then retry.
     ///
-    /// If you get this error from `shutdown`, a lock was still held when the grace period expired.
+    /// If you get this error from `shutdown`, a lock or a pending request outlived the grace
+    /// period.
     Unavailable,
     /// The server's certificate was rejected: it is signed by an untrusted authority, is for
-    /// another host, or has expired. No request was sent to the server.
+    /// another host, or has expired. No request was sent to the server. Check the `tls_ca` or
+    /// `sslrootcert` option.
     Untrusted,
-    /// The service rejected the credentials.
+    /// The password or client certificate is wrong or missing, or the server rejected the TLS
+    /// handshake without explanation. A password in a URL must be percent-encoded.
     Unauthenticated,
-    /// The user does not have permission to perform the operation.
+    /// The user does not have permission to perform the operation. With ZooKeeper's digest scheme,
+    /// a wrong password also causes this error.
     PermissionDenied,
     /// The call would change data, but the coordinator is
     /// [read-only](crate::CoordinatorBuilder::read_only). Nothing was changed.
     ReadOnly,
     /// A value exceeds the service's size limit, or the session has reached its maximum number of
-    /// locks.
+    /// locks. In the latter case, [open another coordinator](crate::Coordinator::to_builder).
     TooLarge,
-    /// The lock is no longer held.
+    /// The lock is no longer held. [`Error::loss`] explains why.
     Lost,
     /// The coordinator is shut down or shutting down.
     Closed,
     /// The operation is not supported, either by the service or by the object that you called it
-    /// on.
+    /// on. Check the server's version and the backend's
+    /// [capabilities](crate::backend::Capabilities).
     Unsupported,
-    /// The service returned invalid data.
+    /// The service returned data that leasehold didn't write, or a typed register holds the wrong
+    /// type. Only leasehold may write to its namespace. Other causes include a lagging PostgreSQL
+    /// sequence, a damaged SQLite file and etcd's `CORRUPT` alarm.
     Corrupt,
     /// The driver, which sends all requests to the service, is not running: either its runtime has
     /// shut down or its thread could not be started. Any operation that needs the service can fail
-    /// with this kind of error.
+    /// with this kind of error. Make sure that any custom runtime outlives the coordinator.
     DriverGone,
 }
 

@@ -23,6 +23,50 @@
 //! | `recipes` | [`Mutex`], [`RwLock`], [`Semaphore`], [`Election`] and the others |
 //! | `fencing` | token checks for the protected resource |
 //! | `backend` | everything a backend author needs; local copies of queues and registers |
+//!
+//! # Internal terms
+//!
+//! The code uses these terms in addition to the ones in the guide:
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | key | the namespace, kind and name that identify a queue or register |
+//! | key handle | a key bound to a coordinator, through which a recipe sends requests |
+//! | acquisition | the lifecycle of one lock request: waiting, holding and withdrawing |
+//! | attempt | an entry's identity, which is preserved across retries |
+//! | withdrawal | removing a holder's or waiter's entry |
+//! | local deadline | the time until which a session is certain to be alive |
+//! | caller's deadline | when the caller stops waiting |
+//! | replica | a session's local copy of a queue or register |
+//! | limiter, slot | the limit on a session's in-flight requests, and one request's share of it |
+//! | place | a permit for a coordinator to have one more waiting entry in a queue |
+//! | wait list | an in-process list of waiting tasks, whereas a queue lives in the service |
+//! | expected state | the state that a holder or waiter relies on and reconciliation verifies |
+//! | `operation`, `what` | the API call and the backend request named in an error message |
+//! | stall | a series of failed requests that a long-running loop keeps retrying |
+//! | record | a register's value, with the ids of its recent writes |
+//! | turn | one of several successive holds on the same entry |
+//! | update turn | one task's exclusive right, within its coordinator, to update a register |
+//! | tenure | a cohort's granted entry, with its turns |
+//! | term | the period during which one process leads a schedule |
+//! | claim | a member's published intent to run a partition item |
+//!
+//! In the public API, a *replica* is one of the application's processes, and *attempts* are the
+//! runs of a scheduled job.
+//!
+//! # Reading the source
+//!
+//! To follow `mutex.lock()`, read these files in order. Every file that involves concurrency starts
+//! with a correctness argument.
+//!
+//! 1. `recipes/mutex.rs` and `client/key_handle.rs` turn the call into a request to the engine.
+//! 2. `engine/mod.rs` spawns the acquisition's task and finds a live session.
+//! 3. `engine/acquisition/mod.rs`, the generic recipe, enqueues an entry through
+//!    `engine/queue_entry.rs`, and `rules/fifo.rs` decides whether it is granted.
+//! 4. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
+//!    queue with `backend/replica/`.
+//! 5. `engine/hold_task/` monitors the lock once the caller has its guard, and
+//!    `engine/reconciliation/` checks it against the service.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -10,6 +10,14 @@
 //! let coordinator = leasehold::connect("kubernetes://locks/billing").await?;
 //! # Ok(()) }
 //! ```
+//!
+//! # Requests
+//!
+//! - Acquiring and releasing a lock takes four requests: create, patch, list and delete. Waiting
+//!   adds a list request, and a patch for `kubectl` if you then hold the lock for over a second.
+//! - Writing a register takes one to three requests, or five for a guarded write.
+//! - A session is renewed three times per TTL. Each renewal takes one request, plus a list request
+//!   and a few reads if the session has locks.
 
 mod backend;
 mod cache;

@@ -13,6 +13,25 @@
 //! # Ok::<(), leasehold_core::backend::BackendError>(())
 //! ```
 //!
+//! # Managing locks with SQL
+//!
+//! Prefer `leasehold who` and `leasehold force-release`, which can ask the holder to stop first.
+//! Without the CLI, this query lists each queue in order:
+//!
+//! ```sql
+//! SELECT queue, attempt, mode, session, expires_at
+//! FROM leasehold.entries JOIN leasehold.sessions ON id = session ORDER BY queue, entry_order;
+//! ```
+//!
+//! A plain `DELETE` doesn't notify anyone, so clients can take a TTL to notice. Instead, call these
+//! functions, each in its own `READ COMMITTED` transaction:
+//!
+//! - `SELECT leasehold.remove_entry(queue, attempt)` removes an entry.
+//! - `SELECT leasehold.close_session(id)` closes a session and removes a batch of its rows. Call it
+//!   again whenever it returns true.
+//! - `SELECT leasehold.sweep()` does the same for an expired session. Live sessions call it
+//!   automatically.
+//!
 //! # Implementation
 //!
 //! Many sessions can safely create the schema concurrently, at any isolation level:

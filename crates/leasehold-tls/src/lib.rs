@@ -1,9 +1,9 @@
 //! TLS support for leasehold's backends: [settings](Tls), [handshakes](TlsClient) and [error
 //! classification](TlsErrorKind).
 //!
-//! To configure TLS in an application, use the URL options described in `leasehold::guide::urls`,
-//! or the [`Tls`] type that the `leasehold` crate re-exports. The rest of this crate is for backend
-//! authors.
+//! To configure TLS in an application, use the URL options described in
+//! `leasehold::guide::connecting`, or the [`Tls`] type that the `leasehold` crate re-exports. The
+//! rest of this crate is for backend authors.
 
 mod certificates;
 mod client;

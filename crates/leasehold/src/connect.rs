@@ -19,7 +19,7 @@ use crate::connector::Connector;
 /// | [in-process](crate::guide::testing#the-in-process-service) | `memory://` |
 ///
 /// You need to enable the Cargo feature for the service you use. The guide lists the [options that
-/// all services accept](crate::guide::urls), such as `?ttl=15s`.
+/// all services accept](crate::guide::connecting#options), such as `?ttl=15s`.
 ///
 /// This function fails if the service cannot be reached. Use [`connect_lazy`] to connect in the
 /// background instead, or a [`Connector`] to connect to a third-party backend.

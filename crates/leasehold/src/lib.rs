@@ -44,9 +44,9 @@
 //! - If you are new to leasehold, [Getting started](guide::starting) walks you through a failover
 //!   on etcd in ten minutes.
 //! - If you have a specific task in mind, read about [locking](guide::locking), [leader
-//!   election](guide::leading), [scheduling jobs](guide::scheduling), [preventing cache
-//!   stampedes](guide::caching), [partitioning work](guide::groups) or [synchronising
-//!   data](guide::syncing).
+//!   election](guide::leading), [scheduling jobs](guide::jobs), [preventing cache
+//!   stampedes](guide::caching), [partitioning work](guide::partitions) or [synchronising
+//!   data](guide::partitions#synchronising-data).
 //! - Before you deploy, read the [known limits](guide::limits) and the [`guide`] page for your
 //!   service, such as [etcd](guide::etcd) or [ZooKeeper](guide::zookeeper).
 //! - If your program isn't async, use the [`blocking`] module.
@@ -85,7 +85,7 @@
 //!
 //! Enable the Cargo feature for the service you use: `etcd`, `zookeeper`, `postgres`, `redis`,
 //! `kubernetes` or `sqlite-bundled`. Only `memory` and `tracing` are enabled by default. See the
-//! guide for the [full list of features](guide::adding#cargo-features).
+//! guide for the [full list of features](guide::choosing#cargo-features).
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -135,7 +135,7 @@ pub use leasehold_core::RwLock;
 pub use leasehold_core::Semaphore;
 
 /// TLS settings shared by the backends. You can also configure TLS through [URL
-/// options](guide::urls#tls-options).
+/// options](guide::connecting#tls-options).
 #[cfg(any(feature = "etcd-tls", feature = "postgres-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
     pub use leasehold_tls::{Tls, TlsErrorKind};

@@ -89,7 +89,7 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
 async fn documented_occurrence_ids_stay_distinct_when_dst_begins() {
     let manual = stdout_of(&["man"]).await.replace("\\-", "-");
     for page in
-        [include_str!("../../../leasehold/src/guide/once.md"), include_str!("../../README.md"), &manual]
+        [include_str!("../../../leasehold/src/guide/cli.md"), include_str!("../../README.md"), &manual]
     {
         let calls: Vec<_> =
             page.split("--occurrence \"$(").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();

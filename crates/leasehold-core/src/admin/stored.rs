@@ -78,7 +78,8 @@ impl Admin {
     ///
     /// If the first write to a name was interrupted, the name may be listed even though it has no
     /// value. You can remove it with the recipe's `delete` method, such as
-    /// [`Register::delete`](crate::Register::delete).
+    /// [`Register::delete`](crate::Register::delete). Even after you delete everything, a few
+    /// internal keys remain, such as the namespace's format version.
     ///
     /// # Errors
     /// Returns the same errors as [`Admin::contenders`].

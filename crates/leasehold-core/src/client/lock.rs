@@ -27,6 +27,22 @@ use crate::error::Error;
 /// compact(&coordinator.rw_lock("index")).await?;
 /// # Ok(()) }
 /// ```
+///
+/// This trait can't be used with `dyn`. Its futures are `Send`, so your closure and its future must
+/// be too. To forward a closure, use `FnOnce`, because `AsyncFnOnce` can't require a `Send` future:
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// # use leasehold::{Error, Lock};
+/// async fn locked<L, F, W>(lock: &L, work: F) -> Result<W::Output, Error>
+/// where
+///     L: Lock,
+///     F: FnOnce(L::Hold) -> W + Send,
+///     W: Future<Output: Send> + Send,
+/// {
+///     lock.with(work).await
+/// }
+/// ```
 #[doc(alias = "InterProcessLock")]
 pub trait Lock: Clone + fmt::Debug + Send + Sync + 'static {
     /// The handle that is passed to your closure.

@@ -38,7 +38,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::util::sync::Mutex;
 
-/// This number is documented on the guide's "Guarantees" page.
+/// This number is documented on the guide's "Scaling" page.
 const PLACES_PER_QUEUE: usize = 128;
 
 /// A coordinator's places in a queue.

@@ -78,7 +78,7 @@ impl Status {
     /// every replica at once, for example during a database outage.
     ///
     /// This method is meant for readiness probes. Don't use it for a liveness probe, because an
-    /// outage of the service would restart all of your replicas. See `leasehold::guide::pods`.
+    /// outage of the service would restart all of your replicas. See `leasehold::guide::shutdown`.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live && self.stalled_loops == 0
     }

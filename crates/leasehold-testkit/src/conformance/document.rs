@@ -1,4 +1,4 @@
-//! The guide's table of behaviours by backend, with the skip reasons as footnotes.
+//! The table of behaviours by backend, with the skip reasons as footnotes.
 
 use std::fmt::Write;
 

@@ -3,8 +3,8 @@
 //! It checks how an operation's traffic grows with the number of participants, and how a backend
 //! copes with a burst of requests on a slow link.
 //!
-//! The suite's traffic limits come from the table on the guide's "Scaling" page. Your backend must
-//! either run each case or [give a reason for skipping it](crate::conformance#skipped-cases).
+//! Each case's name says how fast the traffic may grow. Your backend must either run each case or
+//! [give a reason for skipping it](crate::conformance#skipped-cases).
 //!
 //! # Implementation
 //!

@@ -195,7 +195,8 @@ async fn waiting_processes_get_the_value_without_taking_the_lock(fixture: Fixtur
         assert_eq!(joined("the load ends", stampede.loader).await.expect("answered"), Ok(1));
         fixture.wait_until_empty().await;
 
-        // On a busy machine, the waiters may have waited long enough to join the queue.
+        // On a busy machine, the waiters may have waited long enough to join the queue. A missed
+        // wake-up looks the same, so this case can't catch one that happens only rarely.
         if waited >= LONG_WAIT && attempt < MAX_ATTEMPTS {
             continue;
         }

@@ -1,5 +1,5 @@
 //! ACLs for new nodes. ZooKeeper ACLs are not inherited, so the backend copies the ACL of the
-//! nearest existing node. See `leasehold::guide::zookeeper` for the rules.
+//! nearest existing node. See `ZooKeeperBackend` for the rules.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};

@@ -15,52 +15,43 @@ pub mod choosing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("choosing.md")]
 }
-pub mod adding {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("adding.md")]
-}
 
 // Common tasks
-#[cfg(any(feature = "blocking", not(doctest)))] // an example needs the feature
 pub mod locking {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]
+}
+pub mod fencing {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("fencing.md")]
 }
 #[cfg(any(feature = "signal", not(doctest)))] // an example needs the feature
 pub mod leading {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("leading.md")]
 }
-#[cfg(any(all(feature = "cron", feature = "signal"), not(doctest)))] // the examples need both
-pub mod scheduling {
+pub mod work {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("scheduling.md")]
+    #![doc = include_str!("work.md")]
 }
-pub mod once {
+#[cfg(any(all(feature = "cron", feature = "signal"), not(doctest)))] // an example needs both
+pub mod jobs {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("once.md")]
+    #![doc = include_str!("jobs.md")]
 }
 pub mod caching {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("caching.md")]
 }
-pub mod groups {
+pub mod partitions {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("groups.md")]
+    #![doc = include_str!("partitions.md")]
 }
-pub mod syncing {
+pub mod registers {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("syncing.md")]
+    #![doc = include_str!("registers.md")]
 }
-pub mod fencing {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("fencing.md")]
-}
-#[cfg(any(feature = "serde", not(doctest)))] // the examples need the feature
-pub mod own_recipes {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("own_recipes.md")]
-}
+#[cfg(any(feature = "cron", not(doctest)))] // an example needs the feature
 pub mod testing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("testing.md")]
@@ -91,15 +82,19 @@ pub mod sqlite {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("sqlite.md")]
 }
-pub mod urls {
+pub mod connecting {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("urls.md")]
+    #![doc = include_str!("connecting.md")]
 }
 
 // Running in production
 pub mod operating {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("operating.md")]
+}
+pub mod cli {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("cli.md")]
 }
 pub mod timeouts {
     #![doc = include_str!("links.txt")]
@@ -109,14 +104,6 @@ pub mod timeouts {
 pub mod shutdown {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("shutdown.md")]
-}
-pub mod pods {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("pods.md")]
-}
-pub mod security {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("security.md")]
 }
 pub mod scaling {
     #![doc = include_str!("links.txt")]
@@ -143,10 +130,6 @@ pub mod walkthrough {
 }
 
 // Reference
-pub mod guarantees {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("guarantees.md")]
-}
 pub mod limits {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("limits.md")]
@@ -154,10 +137,6 @@ pub mod limits {
 pub mod errors {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("errors.md")]
-}
-pub mod recipes {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("recipes.md")]
 }
 pub mod architecture {
     // rustdoc doesn't copy images, so the diagram is inlined. An HTML comment hides the top of the
@@ -171,10 +150,6 @@ pub mod architecture {
 pub mod evidence {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("evidence.md")]
-}
-pub mod conformance_table {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("conformance_table.md")]
 }
 
 // The examples in the repository's README are doc tests.

@@ -31,7 +31,7 @@ fn limit_capacity(service: &MemoryService) {
     });
 }
 
-/// Handles a miss like the example in "Cache updates". Returns `true` if it loaded the value.
+/// Handles a miss like the `cache_refresh` example. Returns `true` if it loaded the value.
 async fn handle_miss(coordinator: Coordinator, misses: Arc<Semaphore>, user: u32) -> bool {
     let Ok(_permit) = misses.try_acquire() else { return false };
 

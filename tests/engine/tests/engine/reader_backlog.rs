@@ -87,7 +87,7 @@ async fn readers_do_not_starve_a_writer_on_the_same_coordinator() {
     assert!(writers.iter().all(|writer| !writer.is_finished()));
 }
 
-/// Checks the table in the guide's section "Many readers".
+/// Checks the figures in the guide's section "Many readers".
 #[tokio::test(start_paused = true)]
 async fn long_names_and_other_held_locks_lower_the_reader_limit() {
     let long_name = "n".repeat(255);

@@ -173,6 +173,30 @@ impl Group {
     /// in. Your list eventually catches up with the current state. A member that both joins and
     /// leaves between two snapshots does not produce any events.
     ///
+    /// **Identify members by [`Member::id`], not by their value.** If a process crashes and
+    /// restarts at the same address, you get `Joined` for its new membership and, once the old
+    /// session expires, `Left` for the old one. A routing table keyed by address would then drop a
+    /// live server.
+    ///
+    /// ```
+    /// # use leasehold_core::Error;
+    /// # use leasehold_core::group::{Group, GroupEvent};
+    /// # async fn example(group: Group) -> Result<(), Error> {
+    /// let mut routes = std::collections::HashMap::new();
+    /// let mut events = group.events()?;
+    /// while let Some(event) = events.next().await {
+    ///     match event {
+    ///         GroupEvent::Joined(member) | GroupEvent::Changed(member) => {
+    ///             routes.insert(member.id(), member.value().clone());
+    ///         }
+    ///         GroupEvent::Left(member) => {
+    ///             routes.remove(&member.id());
+    ///         }
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
     pub fn events(&self) -> Result<GroupEventStream, Error> {

@@ -220,7 +220,7 @@ impl CountDownLatch {
     /// # Errors
     /// Returns the same errors as [`Register::delete`](crate::Register::delete), plus
     /// [`ErrorKind::InUse`] if the stored count is above zero. To get rid of such a latch, count it
-    /// down to zero first.
+    /// down to zero first, using a handle created with its original count.
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).

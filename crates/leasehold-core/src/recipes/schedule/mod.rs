@@ -239,6 +239,23 @@ impl Schedule {
     /// There is no limit by default, so that a release request doesn't kill a long job. The grace
     /// period of [`Coordinator::shutdown`] applies regardless of this setting. A run that exceeds
     /// either grace period loses the lock and uses up its attempt.
+    ///
+    /// To let a run finish during a deployment, ignore the stop request:
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use leasehold_core::{CancellationToken, Error, Hold, Schedule};
+    /// # async fn example(report: Schedule, shutdown: CancellationToken) -> Result<(), Error> {
+    /// let report = report.grace(Duration::from_secs(15 * 60));
+    /// report.run(shutdown.cancelled(), async |run| {
+    ///     for part in 0..10 {
+    ///         run.check_ignoring_stop()?; // only fails if the lock is lost
+    ///         println!("writing part {part}");
+    ///     }
+    ///     Ok(())
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -254,6 +271,11 @@ impl Schedule {
     ///
     /// Pass [`u32::MAX`] to run every occurrence. With any other value, the leader scans up to
     /// `count` due times before each catch-up run, so don't set `count` above several thousand.
+    ///
+    /// Prefer a small limit. Without a limit, an occurrence that is waiting for a retry holds up
+    /// all later ones. If the clock is behind when you first deploy the job and is later corrected,
+    /// the occurrences that it jumps over count as missed. A job whose runs keep being interrupted
+    /// is also listed as healthy until its backlog reaches the limit.
     pub fn catch_up(mut self, count: u32) -> Self {
         self.policy.catch_up = count;
         self

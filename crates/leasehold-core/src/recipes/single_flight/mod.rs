@@ -213,7 +213,8 @@ impl SingleFlight {
     /// the cache again and runs its own load, one after another.
     ///
     /// # Errors
-    /// The inner error comes from this call's `lookup` or `load`. The outer errors are:
+    /// The inner error comes from this call's `lookup` or `load`. If its type can't be inferred,
+    /// specify it in one closure with `Ok::<_, E>(value)`. The outer errors are:
     ///
     /// - [`ErrorKind::InvalidName`] if the name is invalid, even when the value is cached.
     /// - [`ErrorKind::LoadFailed`] after [two failed loads](SingleFlight#failed-loads).

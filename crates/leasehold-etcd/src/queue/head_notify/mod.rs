@@ -5,7 +5,7 @@
 //! queue, a session drops its replica and watches only its notification key.
 //!
 //! **Benefit.** On a two-core machine, handoff throughput is 1.4 times that of replicas with 8
-//! sessions, 3.4 times with 32, and 11 times with 128. This was measured on 2026-12-23 with
+//! sessions, 3.4 times with 32, and 11 times with 128. This was measured with
 //! `leasehold-bench run etcd`, using `with_replica_limit(1_000_000)` to force replicas.
 //!
 //! # Implementation
