@@ -1,4 +1,4 @@
-//! Locks shared with other ZooKeeper clients: Curator (Java) and kazoo (Python).
+//! Locks shared with other ZooKeeper clients: Curator (Java), kazoo (Python) and zookeeper-client.
 
 mod crashes;
 mod elections;
@@ -10,3 +10,4 @@ mod rw_locks;
 mod semaphore_steps;
 mod semaphores;
 mod sequence_overflow;
+mod zookeeper_client_locks;
