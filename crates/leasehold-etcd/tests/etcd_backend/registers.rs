@@ -1,6 +1,6 @@
 //! Listing and deletion of registers.
 
-use leasehold_core::backend::{DeleteOutcome, KeyKind, KeyPath};
+use leasehold_core::backend::{DeleteOutcome, Fingerprint, KeyKind, KeyPath};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 
 use crate::fixture::*;
@@ -63,4 +63,23 @@ async fn once_records_are_listed_across_hash_ranges() {
             assert!(count > 1000 || requests <= 4, "{requests} requests for {count} after {after}");
         }
     }
+}
+
+/// Behind a proxy, a restore can reuse a version without the session noticing anything.
+#[tokio::test]
+async fn the_server_compares_a_fingerprint_without_sending_the_value() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    let path = register("r");
+    put_all(&server, [path.as_str().into()], &[b'b'; 100_000]).await;
+    let version = session.read(&path).await.unwrap().unwrap().version;
+
+    let before = sent_bytes(&server).await;
+    for (prefix, expected) in [("bbb", true), ("bba", false), ("bbc", false), ("a", false), ("c", false)] {
+        let seen = Fingerprint { version, prefix: prefix.into() };
+        assert_eq!(session.register_matches(&path, &seen).await.unwrap(), expected, "{prefix}");
+    }
+
+    let sent = sent_bytes(&server).await - before;
+    assert!(sent < 10_000.0, "{sent} bytes");
 }
