@@ -36,8 +36,13 @@ pub(crate) struct ReplicaContext {
 
 impl ReplicaContext {
     pub(crate) fn queue(&self, layout: Layout, is_only_observed: bool) -> QueueReplicaTask {
-        let entries =
-            QueueSource { replica_context: self.clone(), layout, is_only_observed, known: Mutex::default() };
+        let entries = QueueSource {
+            replica_context: self.clone(),
+            layout,
+            is_only_observed,
+            known: Mutex::default(),
+            listed_keys: Mutex::default(),
+        };
         ReplicaTask::new(entries, self.closing.clone(), self.pacer.clone())
     }
 
@@ -55,6 +60,8 @@ pub(crate) struct QueueSource {
     pub(crate) is_only_observed: bool,
     /// The entries from the listings and events since the watch opened, with their keys.
     known: Mutex<HashMap<AttemptId, KnownEntry>>,
+    /// The keys from the last time that a caller read all entries, which needs no watch.
+    listed_keys: Mutex<HashMap<AttemptId, Vec<u8>>>,
 }
 
 struct KnownEntry {
@@ -76,6 +83,18 @@ impl QueueSource {
     /// Returns an entry's last known key, so that it can be read without listing the queue.
     pub(crate) fn key_of(&self, attempt: AttemptId) -> Option<Vec<u8>> {
         self.known.lock().get(&attempt).map(|known| known.key.clone())
+    }
+
+    /// Returns the key that an entry had in the [remembered listing](Self::remember_keys).
+    pub(crate) fn listed_key_of(&self, attempt: AttemptId) -> Option<Vec<u8>> {
+        self.listed_keys.lock().get(&attempt).cloned()
+    }
+
+    /// Remembers the keys of a listing, in place of the previous one.
+    pub(crate) fn remember_keys(&self, kvs: &[KeyValue]) {
+        let keys =
+            kvs.iter().filter_map(|kv| Some((self.layout.attempt_of(kv)?, kv.key().to_vec()))).collect();
+        *self.listed_keys.lock() = keys;
     }
 
     /// Returns the last known state of an entry, if the queue is only observed.
