@@ -124,6 +124,19 @@ struct QueueAdmin {
     path: KeyPath,
 }
 
+/// The holders of a queue at the time it was listed.
+struct Holders {
+    attempts: Vec<AttemptId>,
+    /// While a handle exists, the backend can remember where it found the entries. Without it, each
+    /// request for another session's entry might list the whole queue again.
+    _queue: Arc<dyn Queue>,
+}
+
+fn with_states(recipe: Recipe, entries: Vec<Entry>) -> impl Iterator<Item = (Entry, ContenderState)> {
+    let states = contender_states(recipe, &entries);
+    entries.into_iter().zip(states)
+}
+
 impl KeyHandle {
     /// Lists the contenders in queue order.
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
@@ -160,6 +173,7 @@ impl KeyHandle {
             .run_to_completion(ASK, async move {
                 let holders = admin.holders(recipe).await?;
                 let asking = holders
+                    .attempts
                     .into_iter()
                     .map(|holder| admin.set_flag(holder, ReleaseFlag::Requested(requester.clone())));
                 try_join_all(asking).await
@@ -197,7 +211,8 @@ impl KeyHandle {
         self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
             let holders = admin.holders(recipe).await?;
-            let breaking = holders.into_iter().map(|holder| admin.force_release(holder, &requester, grace));
+            let breaking =
+                holders.attempts.into_iter().map(|holder| admin.force_release(holder, &requester, grace));
             let outcomes = try_join_all(breaking).await?;
 
             if outcomes.is_empty() {
@@ -269,19 +284,13 @@ impl QueueAdmin {
         entries.map_err(RequestError::for_read_only)
     }
 
-    async fn entries_with_state(
-        &self,
-        recipe: Recipe,
-    ) -> Result<impl Iterator<Item = (Entry, ContenderState)> + use<>, RequestError> {
-        let entries = self.entries().await?;
-        let states = contender_states(recipe, &entries);
-        Ok(entries.into_iter().zip(states))
-    }
-
-    async fn holders(&self, recipe: Recipe) -> Result<Vec<AttemptId>, RequestError> {
-        let entries = self.entries_with_state(recipe).await?;
-        let holds = entries.filter(|(_, state)| *state == ContenderState::Holding);
-        Ok(holds.map(|(entry, _)| entry.attempt).collect())
+    async fn holders(&self, recipe: Recipe) -> Result<Holders, RequestError> {
+        let holders = self.request_with_retry(|queue| async move {
+            let entries = with_states(recipe, queue.entries().await?);
+            let holds = entries.filter(|(_, state)| *state == ContenderState::Holding);
+            Ok(Holders { attempts: holds.map(|(entry, _)| entry.attempt).collect(), _queue: queue })
+        });
+        holders.await.map_err(RequestError::for_read_only)
     }
 
     async fn state_of(
@@ -289,7 +298,7 @@ impl QueueAdmin {
         recipe: Recipe,
         attempt: AttemptId,
     ) -> Result<Option<ContenderState>, RequestError> {
-        let mut entries = self.entries_with_state(recipe).await?;
+        let mut entries = with_states(recipe, self.entries().await?);
         Ok(entries.find(|(entry, _)| entry.attempt == attempt).map(|(_, state)| state))
     }
 
