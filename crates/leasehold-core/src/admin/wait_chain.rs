@@ -37,9 +37,6 @@ const RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 const CONCURRENT_READS: usize = 16;
 
-/// The index of the lock at which a chain starts.
-const FIRST_LOCK: usize = 0;
-
 /// The chain of holders and waiters behind a lock, as returned by [`Admin::why`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -116,15 +113,50 @@ impl Admin {
     pub async fn why(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<WaitChain, Error> {
         let name = name.as_ref();
         let contenders = self.contenders(recipe, name).await?;
-        let mut locks = vec![LockQueue { recipe, name: name.to_owned(), contenders }];
-        if locks[FIRST_LOCK].contenders.iter().any(|contender| contender.details.is_some()) {
-            let mut others = self.blocking_locks().await?;
-            others.retain(|other| other.recipe != recipe || other.name != name);
-            locks.extend(others);
+        let locks =
+            self.with_blocking_locks(vec![LockQueue { recipe, name: name.to_owned(), contenders }]).await?;
+        self.chain_from(&Graph::new(&locks), 0).await
+    }
+
+    /// Works like [`why`](Self::why) for each lock whose name starts with `prefix`, but scans the
+    /// namespace only once. Returns each name with its chain.
+    #[doc(hidden)]
+    pub async fn why_each(&self, recipe: Recipe, prefix: &str) -> Result<Vec<(String, WaitChain)>, Error> {
+        let mut wanted = Vec::new();
+        for QueueInfo { name, contenders } in self.queues(recipe, prefix).await? {
+            wanted.push(LockQueue { recipe, name, contenders: contenders? });
         }
 
+        let count = wanted.len();
+        let locks = self.with_blocking_locks(wanted).await?;
         let graph = Graph::new(&locks);
-        let (links, reached) = graph.follow();
+
+        let mut chains = Vec::with_capacity(count);
+        for (index, lock) in locks[..count].iter().enumerate() {
+            let chain = self.chain_from(&graph, index).await?;
+            chains.push((lock.name.clone(), chain));
+        }
+        Ok(chains)
+    }
+
+    /// Appends the other locks that a chain from one of `locks` could lead to.
+    async fn with_blocking_locks(&self, mut locks: Vec<LockQueue>) -> Result<Vec<LockQueue>, Error> {
+        let can_follow = locks.iter().flat_map(|lock| &lock.contenders).any(|entry| entry.details.is_some());
+        if !can_follow {
+            return Ok(locks);
+        }
+
+        let mut others = self.blocking_locks().await?;
+        let known: HashSet<_> = locks.iter().map(|lock| (lock.recipe, lock.name.as_str())).collect();
+        others.retain(|other| !known.contains(&(other.recipe, other.name.as_str())));
+        locks.extend(others);
+        Ok(locks)
+    }
+
+    /// Returns the chain that starts at the lock with the index `first`.
+    async fn chain_from(&self, graph: &Graph<'_>, first: usize) -> Result<WaitChain, Error> {
+        let locks = graph.locks;
+        let (links, reached) = graph.follow(first);
         let stuck = graph.stuck_holders(&reached);
         let suspects: BTreeSet<_> = stuck.iter().map(|holder| holder.lock).collect();
         if suspects.is_empty() {
@@ -287,14 +319,14 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// Follows the chain from the first lock, returning its links and the locks it reaches.
-    fn follow(&self) -> (Vec<WaitLink>, BTreeSet<usize>) {
+    /// Follows the chain from the lock `first`, returning its links and the locks it reaches.
+    fn follow(&self, first: usize) -> (Vec<WaitLink>, BTreeSet<usize>) {
         let mut links = Vec::new();
         let mut reached = BTreeSet::new();
         let mut last_holders = HashMap::new();
 
-        let first_waiter = self.nodes(FIRST_LOCK, ContenderState::Waiting).next();
-        let mut steps = vec![Step::Lock { depth: 0, waiter: first_waiter, lock: FIRST_LOCK }];
+        let first_waiter = self.nodes(first, ContenderState::Waiting).next();
+        let mut steps = vec![Step::Lock { depth: 0, waiter: first_waiter, lock: first }];
         while let Some(step) = steps.pop() {
             match step {
                 Step::Lock { depth, waiter, lock } => {
