@@ -1,5 +1,7 @@
 //! `leasehold who`.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use leasehold::admin::ContenderInfo;
 use leasehold::once::{Occurrence, OccurrenceState};
@@ -68,10 +70,20 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         queues.extend(locks.filter(|lock| lock != name).map(|lock| (RecipeArg::Once, lock)));
     }
 
+    // A job can have any number of running occurrences, so read those in batches.
+    let mut runs = HashMap::new();
+    if queues.len() > recipes.len() {
+        let listed = arguments.lock_target.runs(&admin, arguments.recipe).await?;
+        runs.extend(listed.into_iter().map(|run| (run.name, run.contenders)));
+    }
+
     let mut is_empty = true;
     let mut is_held = false;
     for (kind, name) in &queues {
-        let contenders = admin.contenders(kind.recipe(), name).await?;
+        let contenders = match runs.remove(name) {
+            Some(contenders) => contenders?,
+            None => admin.contenders(kind.recipe(), name).await?,
+        };
         if contenders.is_empty() {
             continue;
         }

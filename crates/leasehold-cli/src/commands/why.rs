@@ -44,14 +44,14 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
     let admin = coordinator.admin();
     let mut is_held = false;
     for kind in RecipeArg::or_all(arguments.recipe) {
-        let mut names = vec![arguments.name.clone()];
+        let chain = admin.why(kind.recipe(), &arguments.name).await?;
+        let mut chains = vec![(arguments.name.clone(), chain)];
         if kind == RecipeArg::Once {
-            let running = admin.names(kind.recipe(), join_names(&arguments.name, "")).await?;
-            names.extend(running);
+            let running = admin.why_each(kind.recipe(), &join_names(&arguments.name, "")).await?;
+            chains.extend(running);
         }
 
-        for name in names {
-            let chain = admin.why(kind.recipe(), &name).await?;
+        for (name, chain) in chains {
             if !chain.links.is_empty() {
                 is_held = true;
                 print(kind, &name, &chain, arguments.format)?;

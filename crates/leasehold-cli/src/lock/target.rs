@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use leasehold::admin::{Admin, ContenderInfo, Recipe};
+use leasehold::admin::{Admin, ContenderInfo, QueueInfo, Recipe};
 use leasehold::interop::ClientLayout;
 use leasehold::{Coordinator, Election, Error, Mutex, RwLock, Semaphore};
 use leasehold_core::backend::join_names;
@@ -157,14 +157,24 @@ impl LockTarget {
         chosen: Option<RecipeArg>,
     ) -> Result<Vec<(RecipeArg, String)>, Error> {
         let target = self.name_or_path();
-        let recipes = self.recipes(chosen);
-        let mut locks: Vec<_> = recipes.iter().map(|kind| (*kind, target.to_owned())).collect();
+        let mut locks: Vec<_> =
+            self.recipes(chosen).into_iter().map(|kind| (kind, target.to_owned())).collect();
 
-        if self.layout.is_none() && recipes.contains(&RecipeArg::Once) {
-            let runs = admin.names(Recipe::Once, join_names(target, "")).await?;
-            locks.extend(runs.into_iter().map(|name| (RecipeArg::Once, name)));
-        }
+        let runs = self.runs(admin, chosen).await?;
+        locks.extend(runs.into_iter().map(|run| (RecipeArg::Once, run.name)));
         Ok(locks)
+    }
+
+    /// Returns the queues of the running occurrences, if the target may refer to a job.
+    pub(crate) async fn runs(
+        &self,
+        admin: &Admin,
+        chosen: Option<RecipeArg>,
+    ) -> Result<Vec<QueueInfo>, Error> {
+        if self.layout.is_some() || !self.recipes(chosen).contains(&RecipeArg::Once) {
+            return Ok(Vec::new());
+        }
+        admin.queues(Recipe::Once, join_names(self.name_or_path(), "")).await
     }
 
     /// Returns the held lock among [`LockTarget::locks`], or `None` if all are free.
@@ -176,9 +186,18 @@ impl LockTarget {
         admin: &Admin,
         chosen: Option<RecipeArg>,
     ) -> Result<Option<HeldLock>, CliError> {
+        let target = self.name_or_path();
+        let mut queues = Vec::new();
+        for kind in self.recipes(chosen) {
+            let contenders = admin.contenders(kind.recipe(), target).await?;
+            queues.push((kind, target.to_owned(), contenders));
+        }
+        for run in self.runs(admin, chosen).await? {
+            queues.push((RecipeArg::Once, run.name, run.contenders?));
+        }
+
         let mut held = Vec::new();
-        for (kind, name) in self.locks(admin, chosen).await? {
-            let mut holders = admin.contenders(kind.recipe(), &name).await?;
+        for (kind, name, mut holders) in queues {
             holders.retain(ContenderInfo::holds);
             if !holders.is_empty() {
                 held.push(HeldLock { kind, name, holders });
@@ -189,7 +208,6 @@ impl LockTarget {
             return Ok(held.pop());
         }
 
-        let target = self.name_or_path();
         let message = if held.iter().all(|lock| lock.kind == RecipeArg::Once) {
             let names: Vec<_> = held.iter().map(|lock| format!("{:?}", lock.name)).collect();
             format!("{target:?} is running as {}; specify one of these names", names.join(" and as "))

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod bad_input;
+mod costs;
 mod cron;
 mod cron_cluster;
 mod cron_deploy;
