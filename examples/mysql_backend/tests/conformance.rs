@@ -25,7 +25,8 @@ static IDLE_SERVERS: Mutex<Vec<Arc<Server>>> = Mutex::new(Vec::new());
 fn main() -> ExitCode {
     // This backend only supplies its name and capabilities. It never connects.
     let backend = new_backend(Access::new(["unused:3306"]));
-    let exit_code = conformance::main_except(&backend, start, &[Limitation::NoReadOnly, Limitation::Polling]);
+    let limitations = [Limitation::NoReadOnly, Limitation::Polling, Limitation::SeparateReads];
+    let exit_code = conformance::main_except(&backend, start, &limitations);
 
     IDLE_SERVERS.lock().unwrap().clear();
     exit_code

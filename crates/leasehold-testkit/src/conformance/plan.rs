@@ -418,7 +418,7 @@ mod tests {
 
     #[test]
     fn a_backend_limitation_is_reported_as_the_skip_reason() {
-        for limitation in [Limitation::NoReadOnly, Limitation::Polling] {
+        for limitation in [Limitation::NoReadOnly, Limitation::Polling, Limitation::SeparateReads] {
             let mut planned = unskipped_cases("new", true);
             skip_limited_cases(&mut planned, &[limitation]);
 

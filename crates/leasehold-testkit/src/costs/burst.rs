@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::Participants;
+use super::growth::Participants;
 use crate::fixture::Fixture;
 
 const LOCKS: usize = 600;

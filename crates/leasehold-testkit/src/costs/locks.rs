@@ -12,8 +12,8 @@ use leasehold_core::backend::KeyKind;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Growth, LARGE, Participants, assert_growth};
-use crate::fixture::{Fixture, assert_timed_out, spawn};
+use super::growth::{Growth, LARGE, Participants, assert_growth};
+use crate::fixture::{Fixture, Release, assert_timed_out, spawn};
 
 /// The time that a contender stays in a queue, and the duration of a job.
 const SHORT_DELAY: Duration = Duration::from_millis(100);
@@ -113,7 +113,22 @@ pub(super) async fn rw_lock_traffic_is_at_most_linear_in_waiter_count(fixture: F
     .await;
 }
 
-async fn run_job(coordinator: &Coordinator, occurrence: String, duration: Duration) {
+pub(super) async fn release_request_traffic_is_at_most_linear_in_holder_count(fixture: Fixture) {
+    let prepare = async |participants: &Participants| {
+        let lock = participants.unmetered().await.rw_lock("a");
+        (participants.coordinator().await.admin(), lock, 4 * participants.size)
+    };
+    assert_growth(&fixture, Growth::Linear, prepare, async |(admin, lock, readers), _| {
+        // Asking a holder again would skip the write, so each round has new ones.
+        let guards = join_all((0..*readers).map(async |_| lock.read().await.expect("free"))).await;
+        let asked = admin.ask_to_release(Recipe::RwLock, "a", "test").await.expect("asked");
+        assert_eq!(asked, *readers);
+        join_all(guards.into_iter().map(Release::expect_released)).await;
+    })
+    .await;
+}
+
+pub(super) async fn run_job(coordinator: &Coordinator, occurrence: String, duration: Duration) {
     let job = coordinator.once("job").occurrence(occurrence);
     let work = async |_held| {
         sleep(duration).await;

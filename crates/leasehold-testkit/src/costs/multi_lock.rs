@@ -2,7 +2,7 @@
 
 use leasehold_core::composite::MultiLock;
 
-use super::{Growth, Participants, assert_growth};
+use super::growth::{Growth, Participants, assert_growth};
 use crate::fixture::Fixture;
 
 /// Makes even the small set large enough for its members to be tried concurrently.

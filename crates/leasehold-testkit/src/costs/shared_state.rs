@@ -10,19 +10,19 @@ use leasehold_core::backend::KeyKind;
 use leasehold_core::group::OwnedItem;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Growth, Participants, assert_growth, large_value};
+use super::growth::{Growth, Participants, assert_growth, large_value};
 use crate::fixture::{Fixture, assert_timed_out, spawn};
 
-type Task = AbortOnDropHandle<()>;
+pub(super) type Task = AbortOnDropHandle<()>;
 
-fn in_background(work: impl Future<Output: Send> + Send + 'static) -> Task {
+pub(super) fn in_background(work: impl Future<Output: Send> + Send + 'static) -> Task {
     AbortOnDropHandle::new(spawn(async {
         let _kept = work.await;
         pending().await
     }))
 }
 
-fn spawn_watcher(stream: impl Stream<Item: Send> + Send + 'static) -> Task {
+pub(super) fn spawn_watcher(stream: impl Stream<Item: Send> + Send + 'static) -> Task {
     in_background(stream.for_each(async |_| ()))
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn election_traffic_is_at_most_linear_in_observer_count(fixture
     };
     assert_growth(&fixture, Growth::Linear, prepare, async |(election, leader, _), round| {
         leader.set_value(round.to_string()).await.expect("changed");
-        assert_timed_out(election.try_campaign_for(super::QUIET_TIME).await);
+        assert_timed_out(election.try_campaign_for(super::growth::QUIET_TIME).await);
     })
     .await;
 }
