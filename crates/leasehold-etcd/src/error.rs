@@ -99,6 +99,8 @@ impl ErrorClass {
         let class = match message.strip_prefix(ETCD_PREFIX)? {
             "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
             "request is too large" => ErrorClass::Refused(Kind::TooLarge),
+            // Matched by message, because the gRPC proxy replaces the code with `Unknown`.
+            "too many operations in txn request" => ErrorClass::Refused(Kind::Corrupt),
             // Transient rejections that happen before the request is proposed to Raft.
             "no leader" | "not capable" | "rpc not supported for learner" => ErrorClass::WrongServer,
             // The leader did not renew the lease: it waits only 1 s for its applied index. A

@@ -195,6 +195,26 @@ async fn a_guard_behind_the_grpc_proxy_never_outlives_its_lease() {
     assert!(!guard.is_held(), "two holders");
 }
 
+/// The proxy passes on the rejection with another status code.
+#[tokio::test]
+async fn listings_work_with_a_low_limit_on_transactions() {
+    const LOCKS: usize = 50;
+    let server = EtcdServer::start(ServerOptions::default().arg("--max-txn-ops=16")).await;
+    let proxy = GrpcProxy::start(&server).await;
+    let holder = coordinator(&server.endpoint()).await;
+    let mut guards = Vec::new();
+    for number in 0..LOCKS {
+        guards.push(holder.mutex(number.to_string()).lock().await.unwrap());
+    }
+
+    for endpoint in [&server.endpoint(), &proxy.endpoint] {
+        let queues = coordinator(endpoint).await.admin().queues(Recipe::Mutex, "").await.unwrap();
+
+        let holders = queues.into_iter().flat_map(|queue| queue.contenders.unwrap());
+        assert_eq!(holders.count(), LOCKS, "{endpoint}");
+    }
+}
+
 /// Since 3.5.33, 3.6.14 and 3.7.1, a full etcd rejects any batch that contains an enqueue.
 #[tokio::test]
 async fn rejected_enqueues_do_not_fail_concurrent_releases() {
