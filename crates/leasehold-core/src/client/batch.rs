@@ -2,7 +2,9 @@
 //!
 //! # Implementation
 //!
-//! 1. The batches are sent one after another, and each is retried on its own.
+//! 1. The batches are sent one after another, and each is retried on its own. If a read that was
+//!    sent separately needs a retry, it starts the next batch. Otherwise, occasional failures would
+//!    keep a large batch from ever succeeding.
 //! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
 //!    and the size of each later one [depends on the previous reply](batch::size_after).
 //! 3. Dropping the future cancels the batch in flight.
@@ -68,13 +70,12 @@ impl KeyHandle {
         let mut batch_size = batch::FIRST_SIZE;
 
         while !unread.is_empty() {
-            let (reads, rest) = unread.split_at(batch_size.min(unread.len()));
-            let reads = Arc::<[BatchRead]>::from(reads);
+            let reads = Arc::<[BatchRead]>::from(&unread[..batch_size.min(unread.len())]);
             let outcomes = self.read_with_retry(operation, move |live| read(live, reads.clone())).await?;
 
             batch_size = batch::size_after(&outcomes);
+            unread = &unread[outcomes.len()..];
             all.extend(outcomes);
-            unread = rest;
         }
         Ok(all)
     }
@@ -84,7 +85,7 @@ impl KeyHandle {
     }
 }
 
-/// Reads one batch, and fails as soon as it needs to be retried.
+/// Reads a batch up to the first read that needs a retry, and fails if there is nothing before it.
 async fn read(
     live: Arc<LiveSession>,
     reads: Arc<[BatchRead]>,
@@ -94,7 +95,8 @@ async fn read(
     let mut outcomes = Vec::with_capacity(reads.len());
     while let Some(outcome) = pending.next().await {
         match outcome {
-            Err(error) if batch::is_retryable(&error) => return Err(error),
+            Err(error) if batch::is_retryable(&error) && outcomes.is_empty() => return Err(error),
+            Err(error) if batch::is_retryable(&error) => break,
             outcome => outcomes.push(outcome),
         }
     }

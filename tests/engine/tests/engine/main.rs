@@ -15,6 +15,7 @@ mod gated_semaphore;
 mod grant_evidence;
 mod holds;
 mod large_values;
+mod listings;
 mod multi_lock;
 mod negative_controls;
 mod once_census;
