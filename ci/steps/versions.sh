@@ -45,7 +45,8 @@ test_version() {
                 shared_cluster:: cancelled_by_a_compaction --include-ignored
             ;;
         zookeeper)
-            env "$selected" cargo test "${without_tools[@]}" --test zookeeper_backend -- shared_cluster:: --include-ignored
+            env "$selected" cargo test "${without_tools[@]}" --test zookeeper_backend -- \
+                shared_cluster:: low_limit_on_multi_reads --include-ignored
             ;;
     esac
     env "$selected" ci/chaos.sh --service "$service" --minutes 2

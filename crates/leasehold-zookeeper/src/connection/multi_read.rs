@@ -16,6 +16,8 @@ const _: () = assert!(VALUES_PER_READ * MAX_VALUE_BYTES < 64 << 20);
 
 const LISTINGS_PER_READ: usize = 128;
 
+const STATS_PER_READ: usize = 256;
+
 /// The number of requests in flight.
 const CONCURRENT_READS: usize = 4;
 
@@ -34,6 +36,20 @@ impl Request<'_> {
             other => Err(error_of(other)),
         });
         Ok(values.collect())
+    }
+
+    /// Returns the stat of each node, or the server's error for that node. The nodes should have no
+    /// data, because a multi-read can't leave it out.
+    pub(crate) async fn read_stats(
+        &self,
+        paths: &[impl AsRef<str> + Sync],
+    ) -> Result<Vec<Result<Stat, Error>>, BackendError> {
+        let results = self.read_all(paths, STATS_PER_READ, |reader, path| reader.add_get_data(path)).await?;
+        let stats = results.into_iter().map(|result| match result {
+            MultiReadResult::Data { stat, .. } => Ok(stat),
+            other => Err(error_of(other)),
+        });
+        Ok(stats.collect())
     }
 
     /// Returns the children of each node, or the server's error for that node.

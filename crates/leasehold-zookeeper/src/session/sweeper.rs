@@ -29,7 +29,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use leasehold_core::backend::BackendError;
 use tokio::time::{Instant, sleep};
-use zookeeper_client::{Error, MultiReadResult, MultiWriteError};
+use zookeeper_client::{Error, MultiWriteError, Stat};
 
 use crate::connection::Connection;
 use crate::queue::created_directories::{CreatedDirectory, Verdict};
@@ -76,7 +76,7 @@ async fn sweep_batch(connection: &Connection, batch: Vec<CreatedDirectory>) {
     let mut unused = Vec::new();
     for (mut directory, result) in batch.into_iter().zip(results) {
         // The directory is gone, or we may no longer read it.
-        let MultiReadResult::Data { stat, .. } = result else { continue };
+        let Ok(stat) = result else { continue };
 
         let verdict = directory.observe(&stat, now, list.grace_period());
         match verdict {
@@ -98,16 +98,10 @@ async fn sweep_batch(connection: &Connection, batch: Vec<CreatedDirectory>) {
 async fn read(
     connection: &Connection,
     batch: &[CreatedDirectory],
-) -> Result<Vec<MultiReadResult>, BackendError> {
+) -> Result<Vec<Result<Stat, Error>>, BackendError> {
     let request = connection.request("checking for unused directories")?;
-    let read = async {
-        let mut reader = request.client().new_multi_reader();
-        for directory in batch {
-            reader.add_get_data(&directory.path).map_err(|error| request.read_error(error))?;
-        }
-        request.read(reader.commit()).await
-    };
-    request.run(read).await
+    let paths: Vec<_> = batch.iter().map(|directory| &*directory.path).collect();
+    request.run(request.read_stats(&paths)).await
 }
 
 /// Tries to delete the directories, and returns the ones that need another check.

@@ -131,6 +131,26 @@ async fn directories_are_checked_and_deleted_in_batches() {
     assert!(requests.len() < NAMES / 10, "{requests:?}");
 }
 
+/// Servers before 3.10 have no such limit.
+#[tokio::test]
+async fn directories_are_deleted_despite_a_low_limit_on_multi_reads() {
+    let limited = ServerOptions::default()
+        .container_check_interval(Duration::from_secs(24 * 60 * 60))
+        .arg("-Dzookeeper.multiRead.maxOps=8");
+    let server = ZooKeeperServer::start(limited).await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let backend = backend(&server.endpoint()).directory_grace_period(GRACE_PERIOD);
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    let outside = raw_client(&server.endpoint()).await;
+
+    let queues: Vec<_> = (0..100).map(|n| session.queue(&lock(&ns, &n.to_string()))).collect();
+    join_all(queues.iter().map(|queue| create_directory(&**queue, &ids))).await;
+
+    let directory = format!("/{}/locks", ns.as_str());
+    until(async || outside.list_children(&directory).await.unwrap().is_empty()).await;
+}
+
 #[tokio::test]
 async fn the_grace_period_starts_at_the_last_release_by_any_process() {
     let setup = Setup::new().await;
