@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use leasehold_core::backend::{AttemptId, BackendError, Mode};
-use zookeeper_client::SessionState;
 
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
 use crate::connection::{Connection, session_lost, watch_retry};
@@ -114,23 +113,9 @@ pub(crate) async fn queue_changed(
         fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
         // The server detects missed events using `pzxid`, which is stuck in a saturated
         // directory.
-        () = wait_reconnected(connection), if is_saturated => {}
+        () = connection.wait_reconnected(), if is_saturated => {}
     }
     Ok(())
-}
-
-/// Waits until the client has disconnected and reconnected.
-async fn wait_reconnected(connection: &Connection) {
-    let mut states = connection.states();
-    // Marks the current state as seen, so that only later changes count.
-    states.state();
-
-    loop {
-        let state = states.changed().await;
-        if state == SessionState::SyncConnected {
-            return;
-        }
-    }
 }
 
 /// Lists the queue, retrying without a timeout.

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use leasehold_core::Coordinator;
 use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, UpdateEntry,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
-use zookeeper_client::{Acls, CreateMode};
+use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::fixture::*;
 
@@ -208,4 +209,45 @@ async fn a_version_rolled_back_by_a_restore_is_rejected() {
     assert!(written(other.write(&register, write("new", Some(saved))).await) > forgotten);
     let late = soon(retry_transient(async || session.write(&register, write("late", Some(forgotten))).await));
     assert_eq!(late.await, RegisterWriteOutcome::VersionDiffers);
+}
+
+/// Writes to the root node until the server has reached `zxid`.
+async fn advance_to(client: &Client, zxid: i64) {
+    while client.set_data("/", &[], None).await.unwrap().mzxid < zxid {}
+}
+
+/// The value is too large to be compared as a whole, and the watcher is only let back in after the
+/// new value has taken the zxid of the forgotten one.
+#[tokio::test]
+async fn a_read_only_watcher_sees_a_large_value_despite_a_reused_zxid() {
+    const REUSED_ZXID: i64 = 100;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let ns = namespace();
+    let node = node_of(&KeyPath::new(&ns, KeyKind::Register, "r").unwrap());
+    let write_large = async |client: &Client, nonce: u64, text: &str| {
+        advance_to(client, REUSED_ZXID - 1).await;
+        let value = format!("leasehold/1 -:{nonce:016x}\n{text:50000}");
+        client.set_data(&node, value.as_bytes(), None).await.unwrap();
+    };
+
+    let writer = coordinator([server.endpoint()], &ns).await;
+    writer.register("r").write("saved").await.unwrap();
+    writer.shutdown(TTL).await.unwrap();
+    let builder = Coordinator::builder(backend(&server.endpoint())).namespace(ns.clone());
+    let watcher = builder.read_only(true).ttl(TTL).connect_timeout(TTL).connect().await.unwrap();
+    let client = raw_client(&server.endpoint()).await;
+    server.back_up().await;
+
+    write_large(&client, 1, "forgotten").await;
+    let mut values = watcher.register("r").watch().unwrap();
+    let mut next_value = async || soon(values.next()).await.unwrap().unwrap().unwrap().value;
+    assert!(next_value().await.starts_with(b"forgotten"));
+
+    server.restore().await;
+    server.restart().await;
+    let client = raw_client(&server.endpoint()).await;
+    write_large(&client, 2, "new").await;
+    advance_to(&client, 2 * REUSED_ZXID).await;
+
+    assert!(next_value().await.starts_with(b"new"));
 }

@@ -1,5 +1,6 @@
 //! The requests that a read-only connection can make.
 
+use std::future::pending;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -57,6 +58,12 @@ pub trait Reader: Send + Sync + 'static {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError>;
+
+    /// Waits for the reader to reconnect, after which the engine reads large registers again. You
+    /// only need this if `register_matches` ignores the prefix.
+    async fn wait_reconnected(&self) {
+        pending().await
+    }
 
     /// Closes the connection cleanly, for services where closing the socket is not enough.
     async fn close(&self) {}
