@@ -18,7 +18,6 @@ use crate::output::{self, Format, format_duration, format_timestamp};
 use crate::progress::REFRESH_INTERVAL;
 use crate::stored_names::StoredNames;
 
-/// The number of queues that are read at the same time.
 /// List the names that have a holder, a waiter or stored data
 ///
 /// For each name, shows the first holder, how long ago it joined the queue, and the number of
