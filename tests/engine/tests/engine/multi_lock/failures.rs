@@ -128,7 +128,7 @@ async fn a_member_lost_during_a_batch_is_never_delivered() {
             );
 
         wait_until_idle().await;
-        service.expire_session(&session_of(&loser).unwrap());
+        service.expire_session(session_of(&loser).unwrap());
         let outcome = locking.await.unwrap();
 
         if is_try_lock {
