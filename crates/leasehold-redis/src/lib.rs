@@ -62,6 +62,9 @@
 //! - In a mutex or an election, each waiter watches only its predecessor. Other recipes watch the
 //!   whole queue.
 //! - A session's subscriptions share one connection, which stays open only while it is needed.
+//! - Listings and reconciliation read up to 128 queues or registers per script call. A read-only
+//!   connection can't run scripts, so it pipelines a few commands per 100 queues, and one per
+//!   register.
 //! - A session is renewed three times per TTL, with one script call each time.
 //! - Because Redis does not report expired sessions, each waiting session sets a timer for the
 //!   earliest time that any session could expire. The first session to notice an expiry removes
@@ -79,6 +82,7 @@ mod error;
 #[doc(hidden)]
 pub mod properties;
 mod queue;
+mod read_batch;
 mod reader;
 mod register;
 mod scheme;

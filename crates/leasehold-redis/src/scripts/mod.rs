@@ -41,6 +41,7 @@ scripts! {
     QUEUES = "prelude", "expiry", "queues";
     WRITE = "prelude", "write";
     READ = "prelude", "touch", "read";
+    READ_BATCH = "prelude", "read_batch";
     DELETE = "prelude", "touch", "delete";
     REGISTERS = "registers";
     MARK_CONFIRMED = "mark_confirmed";

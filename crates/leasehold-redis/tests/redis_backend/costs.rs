@@ -1,11 +1,14 @@
 //! The load that the backend puts on Redis, measured by the server's counters.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, KeyKind, KeyPath, QueueScope};
+use leasehold_core::backend::{
+    AttemptIds, BatchRead, KeyKind, KeyPath, LockBackend, QueueScope, Recency, Session,
+};
 use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use tokio::runtime::Handle;
@@ -236,4 +239,118 @@ async fn concurrent_requests_load_a_script_only_once() {
         futures::future::try_join_all((0..32).map(|_| session.queues(KeyKind::Mutex, ""))).await.unwrap();
         assert_eq!(loads().await - before, 1);
     }
+}
+
+/// Opens a session and a read-only connection.
+async fn session_and_reader(endpoint: &str) -> [Arc<dyn Session>; 2] {
+    let backend = RedisBackend::new(RedisConfig::new(endpoint)).unwrap();
+    let options = || session_options(LONG_TTL, TEST_TIMEOUT);
+    [backend.open_session(options()).await.unwrap(), backend.open_read_only(options()).await.unwrap()]
+}
+
+#[tokio::test]
+async fn a_batch_costs_one_script_call() {
+    let server = server().await;
+    let [session, reader] = session_and_reader(&server.endpoint()).await;
+    let mut reads = held_locks(&*session, 60).await;
+    reads.extend(written_registers(&*session, KeyKind::Register, 60).await);
+    let attempt = enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    reads.push(BatchRead::Entry(lock("a"), attempt));
+    assert_eq!(unanswered(&*session, &reads).await, [0_usize; 0]);
+    assert_eq!(unanswered(&*reader, &reads).await, [0_usize; 0]);
+
+    let before = server.command_calls("evalsha").await;
+    session.read_batch(&reads, Recency::Current).await.unwrap();
+
+    assert_eq!(server.command_calls("evalsha").await - before, 1);
+}
+
+#[tokio::test]
+async fn a_reader_needs_five_commands_for_a_batch_of_queues() {
+    let server = server().await;
+    let [session, reader] = session_and_reader(&server.endpoint()).await;
+    let reads = held_locks(&*session, 128).await;
+    assert_eq!(unanswered(&*reader, &reads).await, [0_usize; 0]);
+
+    server.command(&["CONFIG", "RESETSTAT"]).await;
+    reader.read_batch(&reads, Recency::Current).await.unwrap();
+
+    for (command, calls) in [("zrangebylex", 1), ("mget", 1), ("hmget", 3)] {
+        assert_eq!(server.command_calls(command).await, calls, "{command}");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_only_leaves_out_a_long_queue_and_does_bounded_work_per_script() {
+    let server = server().await;
+    let [session, reader] = session_and_reader(&server.endpoint()).await;
+    let reads = held_locks(&*session, 30).await;
+    let ids = AttemptIds::new().unwrap();
+    for number in 0..30 {
+        let queue = session.queue(&lock(&format!("{number:04}")));
+        for _ in 0..if number == 3 { 300 } else { 20 } {
+            enqueue(&*queue, &ids).await;
+        }
+    }
+    assert_eq!(unanswered(&*session, &reads).await, [3]);
+    assert_eq!(unanswered(&*reader, &reads[..24]).await, [3]);
+
+    let before = server.command_calls("evalsha").await;
+    session.read_batch(&reads, Recency::Current).await.unwrap();
+
+    assert_eq!(server.command_calls("evalsha").await - before, 2);
+}
+
+#[tokio::test]
+async fn a_batch_hides_expired_sessions_and_leaves_out_unusual_registers() {
+    let server = server().await;
+    let [session, reader] = session_and_reader(&server.endpoint()).await;
+    let mut reads = written_registers(&*session, KeyKind::Register, 5).await;
+    let key_of = |name: &str| key(&format!("register:{}/{name}", KeyKind::Register.segment()));
+    server.command(&["SET", &key_of("0000"), "foreign"]).await;
+    server.command(&["HDEL", &key_of("0001"), "value"]).await;
+    server.command(&["HSET", &key_of("0002"), "version", "7"]).await;
+    server.command(&["HSET", &key_of("0003"), "unconfirmed", "7"]).await;
+
+    let expired = open(&server.endpoint(), LONG_TTL).await;
+    reads.extend(held_locks(&*expired, 8).await);
+    held_locks(&*session, 4).await;
+    server.command(&["DEL", &key(&format!("session:{}", expired.id()))]).await;
+
+    assert_eq!(unanswered(&*reader, &reads[4..]).await, [0_usize; 0]);
+    assert_eq!(unanswered(&*session, &reads).await, [0, 1, 2, 3]);
+}
+
+#[tokio::test]
+async fn checking_an_unchanged_register_does_not_download_it() {
+    let server = server().await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+
+    for session in session_and_reader(&proxy.endpoint()).await {
+        let writer = open(&server.endpoint(), LONG_TTL).await;
+        let seen = filled_register(&*writer, &register("r"), 100_000).await;
+        assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+
+        let before = proxy.counts().reply_bytes;
+        assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+        let bytes = proxy.counts().reply_bytes - before;
+        assert!(bytes < 1_000, "{bytes} bytes");
+    }
+}
+
+/// A reader only compares the prefix once per connection.
+#[tokio::test]
+async fn a_reused_version_does_not_match_a_fingerprint() {
+    let server = server().await;
+    let [session, reader] = session_and_reader(&server.endpoint()).await;
+    let seen = filled_register(&*session, &register("r"), 5_000).await;
+    assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+    assert!(reader.register_matches(&register("r"), &seen).await.unwrap());
+
+    let key = key(&format!("register:{}/r", KeyKind::Register.segment()));
+    server.command(&["HSET", &key, "value", &"b".repeat(5_000)]).await;
+    assert!(!session.register_matches(&register("r"), &seen).await.unwrap());
+
+    server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
+    assert!(!retry_transient(async || reader.register_matches(&register("r"), &seen).await).await);
 }

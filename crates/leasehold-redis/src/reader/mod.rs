@@ -4,13 +4,17 @@
 //! headers and the sessions are read one after the other, so an entry that disappears in between is
 //! left out.
 
+mod fingerprints;
+mod read_batch;
+
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPage, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
-    scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
+    SessionOptions, VersionedValue, async_trait, scan_registers,
 };
 use redis::cmd;
 
+use self::fingerprints::VerifiedFingerprints;
 use crate::connection::Connection;
 use crate::connection::dialer::Dialer;
 use crate::error::corrupt;
@@ -21,12 +25,16 @@ use crate::register;
 /// The number of index members per request.
 const PAGE_SIZE: usize = 250;
 
+/// The number of entries per request that returns values.
+const VALUES_PAGE_SIZE: usize = 64;
+
 type Values = Vec<Option<Vec<u8>>>;
 
 pub(crate) struct RedisReader {
     connection: Connection,
     keyspace: Keyspace,
     namespace: Namespace,
+    verified: VerifiedFingerprints,
 }
 
 /// An entry without its value.
@@ -56,14 +64,20 @@ impl RedisReader {
         let connection = Connection::new(dialer, namespace, connect_timeout, request_timeout).read_only(true);
 
         connection.check_server().await?;
-        Ok(Self { connection, keyspace, namespace: namespace.clone() })
+        Ok(Self {
+            connection,
+            keyspace,
+            namespace: namespace.clone(),
+            verified: VerifiedFingerprints::default(),
+        })
     }
 
     fn key(&self, name: &str) -> String {
         format!("{}:{name}", self.keyspace.key_prefix())
     }
 
-    /// Lists the members of a sorted set that start with `prefix` and follow `after`.
+    /// Lists the members of a sorted set that follow `after`, up to the last one that starts with
+    /// `prefix`.
     async fn members(
         &self,
         what: &str,
@@ -88,19 +102,26 @@ impl RedisReader {
             let page = self.members(what, "index", prefix, &after, PAGE_SIZE).await?;
             let Some(last) = page.last() else { return Ok(found) };
 
-            let headers = self.read_headers(what, &page).await?;
-            let sessions = self.read_sessions(what, &headers).await?;
-            for (header, session) in headers.into_iter().zip(sessions) {
-                if session.is_some() {
-                    found.push(header);
-                }
-            }
+            let headers = self.live_headers(what, &page).await?;
+            found.extend(headers);
 
             if page.len() < PAGE_SIZE {
                 return Ok(found);
             }
             after.clone_from(last);
         }
+    }
+
+    /// Reads the headers for the given index members, except for those of ended sessions.
+    async fn live_headers(&self, what: &str, members: &[Vec<u8>]) -> Result<Vec<Header>, BackendError> {
+        if members.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let headers = self.read_headers(what, members).await?;
+        let sessions = self.read_sessions(what, &headers).await?;
+        let pairs = headers.into_iter().zip(sessions);
+        Ok(pairs.filter(|(_, session)| session.is_some()).map(|(header, _)| header).collect())
     }
 
     /// Reads the headers for the given index members.
@@ -124,6 +145,37 @@ impl RedisReader {
             headers.iter().map(|header| self.key(&format!("session:{}", header.owner))).collect();
         self.connection.read(what, cmd("MGET").arg(keys)).await
     }
+
+    /// Returns each entry that still exists, along with the name of its queue.
+    async fn with_values<'a>(
+        &self,
+        what: &str,
+        headers: &'a [Header],
+    ) -> Result<Vec<(&'a str, Entry)>, BackendError> {
+        let mut entries = Vec::new();
+        for page in headers.chunks(VALUES_PAGE_SIZE) {
+            // A value can be newer than its version, which merely makes an observer read the entry
+            // again.
+            let fields: Vec<_> = page
+                .iter()
+                .flat_map(|header| ["", "="].map(|mark| format!("{mark}{}", header.entry.attempt)))
+                .collect();
+            let read: Values =
+                self.connection.read(what, cmd("HMGET").arg(self.key("entries")).arg(fields)).await?;
+
+            for (header, pair) in page.iter().zip(read.chunks(2)) {
+                let [Some(_stored_header), value] = pair else { continue };
+                let value = value.clone().unwrap_or_default().into();
+                entries.push((header.queue.as_str(), Entry { value, ..header.entry.clone() }));
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Returns the prefix of a queue's members in the index.
+    fn member_prefix(&self, queue: &KeyPath) -> String {
+        format!("{}/", self.keyspace.name(queue))
+    }
 }
 
 #[async_trait]
@@ -135,27 +187,9 @@ impl Reader for RedisReader {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
         const WHAT: &str = "listing entries";
-        let prefix = format!("{}/", self.keyspace.name(queue));
-        let headers = self.headers(WHAT, &prefix).await?;
-
-        let mut entries = Vec::new();
-        for page in headers.chunks(PAGE_SIZE) {
-            // A value can be newer than its version, which merely makes an observer read the entry
-            // again.
-            let fields: Vec<_> = page
-                .iter()
-                .flat_map(|header| ["", "="].map(|mark| format!("{mark}{}", header.entry.attempt)))
-                .collect();
-            let read: Values =
-                self.connection.read(WHAT, cmd("HMGET").arg(self.key("entries")).arg(fields)).await?;
-
-            for (header, pair) in page.iter().zip(read.chunks(2)) {
-                let [Some(_stored_header), value] = pair else { continue };
-                let value = value.clone().unwrap_or_default().into();
-                entries.push(Entry { value, ..header.entry.clone() });
-            }
-        }
-        Ok(entries)
+        let headers = self.headers(WHAT, &self.member_prefix(queue)).await?;
+        let entries = self.with_values(WHAT, &headers).await?;
+        Ok(entries.into_iter().map(|(_, entry)| entry).collect())
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
@@ -165,6 +199,14 @@ impl Reader for RedisReader {
 
         let [version, value] = <[_; 2]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
         register::parse(WHAT, &key, version, value)
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        self.answer_batch(reads).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        self.compare_register(register, seen).await
     }
 
     async fn registers(
