@@ -9,6 +9,14 @@ use std::fmt::Write;
 use bytes::Bytes;
 use leasehold_core::backend::{AttemptId, KeyPath, Mode};
 
+/// The first column for [`parse_entry`](crate::reply::parse_entry).
+pub(crate) const ENTRY_HEADER: &str = "concat_ws(' ', attempt, entry_order, version, mode)";
+
+/// The entries of live sessions. Callers append their own conditions. A session that had expired
+/// before the statement's snapshot cannot have been renewed in time.
+pub(crate) const LIVE_ENTRIES: &str = "leasehold.entries e \
+    WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
+
 /// Formats like `format!`, but converts each argument to a [`Literal`].
 macro_rules! sql {
     ($template:literal $(, $argument:expr)* $(,)?) => {

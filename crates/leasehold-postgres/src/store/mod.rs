@@ -18,6 +18,7 @@
 //!    Once the standby has that commit, it has all earlier ones too.
 
 pub(crate) mod batcher;
+mod read_batch;
 pub(crate) mod reader;
 
 use std::collections::{HashMap, HashSet};
@@ -34,9 +35,9 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry, Finding,
-    GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
-    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
+    AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, Contenders, DeleteOutcome,
+    EnqueueStatus, Entry, Finding, Fingerprint, GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry,
+    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
@@ -438,6 +439,14 @@ impl Store for PostgresStore {
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         self.reader.read(register).await
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        read_batch::read(&self.requests, reads, |queue| self.batcher.hint(queue)).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        self.reader.register_matches(register, seen).await
     }
 
     async fn write(

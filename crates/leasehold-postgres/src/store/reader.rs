@@ -5,23 +5,18 @@ use std::sync::Arc;
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPage, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
-    scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
+    SessionOptions, VersionedValue, async_trait, scan_registers,
 };
 use tokio::time::Instant;
 
+use super::read_batch;
 use crate::connection::dialer::Dialer;
 use crate::connection::{Call, Connection, Destination};
 use crate::error::corrupt;
 use crate::layout::ensure_layout;
 use crate::reply;
-use crate::sql::sql;
-
-/// Selects entries for [`reply::parse_entry`]. Callers append their own conditions. A session that
-/// had expired before the statement's snapshot cannot have been renewed in time.
-const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, version, mode), encode(value, 'hex') \
-    FROM leasehold.entries e \
-    WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
+use crate::sql::{ENTRY_HEADER, LIVE_ENTRIES, sql};
 
 /// The number of queues to list per statement.
 const QUEUES_PAGE_SIZE: usize = 500;
@@ -50,9 +45,19 @@ impl PostgresReader {
         what: &'static str,
         conditions: String,
     ) -> Result<Vec<Entry>, BackendError> {
-        let rows =
-            self.requests.run(&Call::repeatable(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
+        let statement =
+            format!("SELECT {ENTRY_HEADER}, encode(value, 'hex') FROM {LIVE_ENTRIES} {conditions}");
+        let rows = self.requests.run(&Call::repeatable(what, statement)).await?;
         rows.iter().map(|row| reply::parse_entry(row).ok_or_else(|| corrupt(what))).collect()
+    }
+
+    async fn select_register(&self, statement: String) -> Result<Option<VersionedValue>, BackendError> {
+        const WHAT: &str = "reading a register";
+        let rows = self.requests.run(&Call::repeatable(WHAT, statement)).await?;
+
+        let Some(row) = rows.first() else { return Ok(None) };
+        let value = reply::parse_register(row).ok_or_else(|| corrupt(WHAT))?;
+        Ok(Some(value))
     }
 
     /// Runs a query for paths of this kind, and returns the paths without their prefix.
@@ -128,14 +133,23 @@ impl Reader for PostgresReader {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        const WHAT: &str = "reading a register";
         let statement =
             sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
-        let rows = self.requests.run(&Call::repeatable(WHAT, statement)).await?;
+        self.select_register(statement).await
+    }
 
-        let Some(row) = rows.first() else { return Ok(None) };
-        let value = reply::parse_register(row).ok_or_else(|| corrupt(WHAT))?;
-        Ok(Some(value))
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        read_batch::read(&self.requests, reads, |_| None).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        let statement = sql!(
+            "SELECT version, encode(substr(value, 1, {}), 'hex') FROM leasehold.registers WHERE path = {}",
+            seen.prefix.len() as u64,
+            register
+        );
+        let start = self.select_register(statement).await?;
+        Ok(seen.matches(start.as_ref()))
     }
 
     async fn registers(

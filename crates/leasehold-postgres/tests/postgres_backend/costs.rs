@@ -1,13 +1,19 @@
-//! The work that locks cause on the server: notifications, commits and pages.
+//! The work that locks cause on the server: notifications, commits, pages and bytes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use leasehold_core::backend::{AttemptIds, BatchRead, KeyKind, LockBackend, Recency, Session};
+use leasehold_fixtures::contract::{
+    enqueue, filled_register, held_locks, lock, register, session_options, unanswered, written_registers,
+};
 use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_postgres::PostgresBackend;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
 
-use crate::fixture::{Admin, CONNECTIONS, LONG_TTL, cycle, new_coordinator, server_with};
+use crate::fixture::{Admin, CONNECTIONS, LONG_TTL, config, cycle, new_coordinator, server_with};
 
 /// Counts accesses to the server's notification queue. Each commit with a `NOTIFY` adds at least
 /// one, even if nobody is listening.
@@ -152,4 +158,91 @@ async fn analyzing_empty_tables_does_not_cause_full_scans() {
     let read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'entries'";
     let rows = admin.number(read).await / BURST as u64;
     assert!(rows < 20, "{rows} rows per lock");
+}
+
+/// Opens a session and a read-only connection.
+async fn session_and_reader(endpoint: String) -> [Arc<dyn Session>; 2] {
+    let backend = PostgresBackend::new(config(&[endpoint])).unwrap();
+    let options = || session_options(LONG_TTL, TEST_TIMEOUT);
+    [backend.open_session(options()).await.unwrap(), backend.open_read_only(options()).await.unwrap()]
+}
+
+#[tokio::test]
+async fn a_batch_answers_every_read_through_an_index() {
+    let server = server_with(&["autovacuum=off"]).await;
+    let admin = Admin::of(&server).await;
+    let [session, reader] = session_and_reader(server.endpoint()).await;
+    admin.run("VACUUM ANALYZE").await;
+    let mut reads = held_locks(&*session, 60).await;
+    reads.extend(written_registers(&*session, KeyKind::Register, 60).await);
+    let attempt = enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    reads.push(BatchRead::Entry(lock("a"), attempt));
+
+    assert_eq!(unanswered(&*session, &reads).await, [0_usize; 0]);
+    assert_eq!(unanswered(&*reader, &reads).await, [0_usize; 0]);
+
+    session.close().await;
+    drop([session, reader]);
+    admin.until_count(CONNECTIONS, 0).await;
+    for table in ["entries", "registers"] {
+        let read =
+            format!("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = '{table}'");
+        let rows = admin.number(&read).await;
+        assert!(rows < 60 * 30, "{rows} rows of {table}");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_hides_expired_sessions_and_leaves_out_long_or_damaged_queues() {
+    let server = server_with(&[]).await;
+    let admin = Admin::of(&server).await;
+    let [session, reader] = session_and_reader(server.endpoint()).await;
+    let [expired, _] = session_and_reader(server.endpoint()).await;
+    let reads = held_locks(&*expired, 6).await;
+    held_locks(&*session, 4).await;
+    let ids = AttemptIds::new().unwrap();
+    for _ in 0..64 {
+        enqueue(&*session.queue(&lock("0001")), &ids).await;
+    }
+
+    admin.run("UPDATE leasehold.entries SET mode = 'unknown' WHERE queue LIKE '%/0002'").await;
+    admin
+        .run(&format!("UPDATE leasehold.sessions SET expires_at = NULL WHERE id = '{}'", expired.id()))
+        .await;
+
+    assert_eq!(unanswered(&*reader, &reads).await, [1, 2]);
+    assert_eq!(unanswered(&*session, &reads).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn the_reply_to_a_batch_has_a_bounded_size() {
+    let server = server_with(&[]).await;
+    let [session, _] = session_and_reader(server.endpoint()).await;
+    filled_register(&*session, &register("r"), 1 << 20).await;
+
+    let answers = session.read_batch(&vec![BatchRead::Register(register("r")); 128], Recency::Current).await;
+
+    assert_eq!(answers.unwrap().iter().flatten().count(), 4);
+}
+
+#[tokio::test]
+async fn checking_a_register_does_not_download_it_but_notices_a_reused_version() {
+    let server = server_with(&[]).await;
+    let admin = Admin::of(&server).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let [writer, _] = session_and_reader(server.endpoint()).await;
+
+    for session in session_and_reader(proxy.endpoint()).await {
+        let seen = filled_register(&*writer, &register("r"), 100_000).await;
+
+        let before = proxy.counts().reply_bytes;
+        assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+        let bytes = proxy.counts().reply_bytes - before;
+        assert!(bytes < 2_000, "{bytes} bytes");
+
+        admin
+            .run("UPDATE leasehold.registers SET value = set_byte(value, 100, 0) WHERE path LIKE '%/r'")
+            .await;
+        assert!(!session.register_matches(&register("r"), &seen).await.unwrap());
+    }
 }
