@@ -1,11 +1,24 @@
 //! The queries that sessions and read-only connections share.
 
 use leasehold_core::backend::{
-    AttemptId, Contender, Entry, KeyKind, KeyPage, KeyPath, Namespace, VersionedValue,
+    AttemptId, BatchAnswer, BatchRead, Contender, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
+    VersionedValue,
 };
 
 use crate::database::{SessionState, Transaction, Work};
 use crate::error::Result;
+
+/// A batch stops once its answers have reached this size, so that it doesn't delay renewals.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+
+/// What a read does with the entries of dead sessions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DeadEntries {
+    /// They count until they are removed, which a session can do.
+    Include,
+    /// They are left out, because a read-only connection can't remove them.
+    Hide,
+}
 
 /// A row of `entries`, without its value.
 pub(crate) struct EntryRow {
@@ -43,6 +56,61 @@ pub(crate) fn with_value(tx: &Transaction<'_>, row: EntryRow) -> Result<Entry> {
     Ok(Entry { attempt, order, mode, value: value.into(), version: row.version })
 }
 
+fn with_values(
+    tx: &Transaction<'_>,
+    rows: impl IntoIterator<Item = EntryRow>,
+    dead: DeadEntries,
+) -> Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for row in rows {
+        let is_hidden = dead == DeadEntries::Hide && tx.session_state(&row.session)? == SessionState::Dead;
+        if !is_hidden {
+            entries.push(with_value(tx, row)?);
+        }
+    }
+    Ok(entries)
+}
+
+/// Returns the query for the entries of a queue.
+pub(crate) fn entries(queue: KeyPath, dead: DeadEntries) -> impl Work<Vec<Entry>> {
+    move |tx: &Transaction<'_>| with_values(tx, queue_rows(tx, &queue)?, dead)
+}
+
+/// Returns the query for a batch of reads.
+pub(crate) fn batch(reads: Vec<BatchRead>, dead: DeadEntries) -> impl Work<Vec<Option<BatchAnswer>>> {
+    move |tx: &Transaction<'_>| {
+        let mut answers = Vec::new();
+        let mut bytes = 0;
+        for read in &reads {
+            let answer = match read {
+                BatchRead::Entries(queue) => {
+                    BatchAnswer::Entries(with_values(tx, queue_rows(tx, queue)?, dead)?)
+                }
+                BatchRead::Entry(queue, attempt) => {
+                    BatchAnswer::Entries(with_values(tx, find(tx, queue, *attempt)?, dead)?)
+                }
+                BatchRead::Register(path) => BatchAnswer::Register(read_register(tx, path)?),
+            };
+
+            bytes += size_of_answer(&answer);
+            answers.push(Some(answer));
+            if bytes >= MAX_BATCH_BYTES {
+                break;
+            }
+        }
+        Ok(answers)
+    }
+}
+
+fn size_of_answer(answer: &BatchAnswer) -> usize {
+    match answer {
+        BatchAnswer::Entries(entries) => {
+            entries.iter().map(|entry| size_of::<Entry>() + entry.value.len()).sum()
+        }
+        BatchAnswer::Register(content) => content.as_ref().map_or(0, |content| content.value.len()),
+    }
+}
+
 /// Returns a query for the last path segment of each queue in which a live session has an entry.
 pub(crate) fn queue_names(
     namespace: &Namespace,
@@ -69,14 +137,30 @@ pub(crate) fn queue_names(
     }
 }
 
+fn read_register(tx: &Transaction<'_>, path: &KeyPath) -> Result<Option<VersionedValue>> {
+    let sql = "SELECT version, CAST(value AS BLOB) FROM registers WHERE path = ?";
+    let row = tx.rows::<(i64, Vec<u8>)>(sql, [path.as_str()])?.pop();
+    let Some((version, value)) = row else { return Ok(None) };
+
+    Ok(Some(VersionedValue { value: value.into(), version: version.unsigned_abs() }))
+}
+
 /// Returns the query for a register.
 pub(crate) fn register(path: KeyPath) -> impl Work<Option<VersionedValue>> {
-    move |tx: &Transaction<'_>| {
-        let sql = "SELECT version, CAST(value AS BLOB) FROM registers WHERE path = ?";
-        let row = tx.rows::<(i64, Vec<u8>)>(sql, [path.as_str()])?.pop();
-        let Some((version, value)) = row else { return Ok(None) };
+    move |tx: &Transaction<'_>| read_register(tx, &path)
+}
 
-        Ok(Some(VersionedValue { value: value.into(), version: version.unsigned_abs() }))
+/// Returns a query for as much of a register as it takes to compare it with a fingerprint.
+pub(crate) fn register_start(path: KeyPath, seen: &Fingerprint) -> impl Work<Option<VersionedValue>> + use<> {
+    let len = seen.prefix.len() as i64;
+    move |tx: &Transaction<'_>| {
+        // `substr` loads the whole value, so skip it if there is no prefix.
+        let sql = "SELECT version, CASE WHEN ?2 > 0 THEN substr(CAST(value AS BLOB), 1, ?2) END \
+                   FROM registers WHERE path = ?1";
+        let row = tx.rows::<(i64, Option<Vec<u8>>)>(sql, (path.as_str(), len))?.pop();
+        let Some((version, start)) = row else { return Ok(None) };
+
+        Ok(Some(VersionedValue { value: start.unwrap_or_default().into(), version: version.unsigned_abs() }))
     }
 }
 

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Backoff, Entry, Idempotency, KeyKind, KeyPath, SessionOptions,
-    VersionedValue, async_trait, scan_registers,
+    BackendError, BackendErrorKind, Backoff, BatchAnswer, BatchRead, Entry, Fingerprint, Idempotency,
+    KeyKind, KeyPath, SessionOptions, VersionedValue, async_trait, scan_registers,
 };
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::database::{SessionState, Transaction, Work, snapshot};
+use crate::database::{Work, snapshot};
 use crate::error::Failure;
-use crate::queries;
+use crate::queries::{self, DeadEntries};
 
 pub(crate) struct SqliteReader {
     path: Arc<Path>,
@@ -72,23 +72,21 @@ impl Reader for SqliteReader {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        let queue = queue.clone();
-        let read = move |tx: &Transaction<'_>| {
-            let mut entries = Vec::new();
-            for row in queries::queue_rows(tx, &queue)? {
-                let state = tx.session_state(&row.session)?;
-                if state != SessionState::Dead {
-                    entries.push(queries::with_value(tx, row)?);
-                }
-            }
-            Ok(entries)
-        };
-
-        self.select("listing entries", read).await
+        self.select("listing entries", queries::entries(queue.clone(), DeadEntries::Hide)).await
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         self.select("reading a register", queries::register(register.clone())).await
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        self.select("reading a batch", queries::batch(reads.to_vec(), DeadEntries::Hide)).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool, BackendError> {
+        let start =
+            self.select("reading a register", queries::register_start(register.clone(), seen)).await?;
+        Ok(seen.matches(start.as_ref()))
     }
 
     async fn registers(

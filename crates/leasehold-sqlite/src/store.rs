@@ -20,16 +20,17 @@ use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, HeldEntry, Idempotency, KeyKind, KeyPage, KeyPath, Mode, Namespace, NewEntry,
-    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, Contenders, DeleteOutcome,
+    EnqueueStatus, Entry, Fingerprint, GrantConfirmation, HeldEntry, Idempotency, KeyKind, KeyPage, KeyPath,
+    Mode, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
+    VersionedValue,
 };
 use tokio::net::unix::pipe;
 
 use crate::backend::SqliteBackend;
 use crate::database::{Access, Database, SessionState, Transaction, Work};
 use crate::error::{self, Failure};
-use crate::queries::{self, EntryRow, find, queue_rows, with_value};
+use crate::queries::{self, DeadEntries, EntryRow, find, queue_rows, with_value};
 use crate::watches::Watches;
 
 type Result<T> = std::result::Result<T, BackendError>;
@@ -293,12 +294,7 @@ impl Store for SqliteStore {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
         self.remove_dead_sessions().await?;
-
-        let queue = queue.clone();
-        let read = move |tx: &Transaction<'_>| {
-            queue_rows(tx, &queue)?.into_iter().map(|row| with_value(tx, row)).collect()
-        };
-        self.select("listing entries", read).await
+        self.select("listing entries", queries::entries(queue.clone(), DeadEntries::Include)).await
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue> {
@@ -364,6 +360,19 @@ impl Store for SqliteStore {
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
         self.select("reading a register", queries::register(register.clone())).await
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>> {
+        if reads.iter().any(|read| matches!(read, BatchRead::Entries(_))) {
+            self.remove_dead_sessions().await?;
+        }
+        self.select("reading a batch", queries::batch(reads.to_vec(), DeadEntries::Include)).await
+    }
+
+    async fn register_matches(&self, register: &KeyPath, seen: &Fingerprint) -> Result<bool> {
+        let start =
+            self.select("reading a register", queries::register_start(register.clone(), seen)).await?;
+        Ok(seen.matches(start.as_ref()))
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {

@@ -6,6 +6,7 @@
 
 mod bad_files;
 mod capabilities;
+mod costs;
 mod disks;
 mod fixture;
 mod permissions;
