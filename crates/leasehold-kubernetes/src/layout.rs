@@ -5,6 +5,7 @@
 //! change an order or a TTL. Labels are used to filter listings, and `spec` is purely
 //! informational.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Namespace, random_id};
@@ -131,6 +132,31 @@ impl Layout {
 
     pub(crate) fn select_queue(&self, queue: &KeyPath) -> String {
         format!("{},{PARENT}={}", self.select_all(), hash(&[queue.as_str()]))
+    }
+
+    /// Selects the Leases of several queues.
+    pub(crate) fn select_queues(&self, queues: &[&KeyPath]) -> String {
+        if let [queue] = queues {
+            return self.select_queue(queue);
+        }
+
+        let hashes: Vec<_> = queues.iter().map(|queue| hash(&[queue.as_str()])).collect();
+        format!("{},{PARENT} in ({})", self.select_all(), hashes.join(","))
+    }
+
+    /// Selects several registers of hashed kinds, and the rare others with the same [`rank`].
+    pub(crate) fn select_hashed_registers(&self, registers: &[&KeyPath]) -> String {
+        let mut directories = BTreeSet::new();
+        let mut ranks = BTreeSet::new();
+        for register in registers {
+            let (directory, segment) = register.as_str().rsplit_once('/').unwrap_or_default();
+            directories.insert(hash(&[directory]));
+            ranks.insert(rank(segment.as_bytes()).to_string());
+        }
+
+        let directories = Vec::from_iter(directories).join(",");
+        let ranks = Vec::from_iter(ranks).join(",");
+        format!("{},{PARENT} in ({directories}),{RANK} in ({ranks})", self.select_all())
     }
 
     pub(crate) fn select_registers(&self, kind: KeyKind, min_rank: i64) -> String {

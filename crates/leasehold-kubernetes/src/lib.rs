@@ -16,6 +16,8 @@
 //! - Acquiring and releasing a lock takes four requests: create, patch, list and delete. Waiting
 //!   adds a list request, and a patch for `kubectl` if you then hold the lock for over a second.
 //! - Writing a register takes one to three requests, or five for a guarded write.
+//! - One list request reads up to 128 queues or `Once` records. Any other register takes a request
+//!   of its own, which always returns the value, because the value is part of the Lease's metadata.
 //! - A session is renewed three times per TTL. Each renewal takes one request, plus a list request
 //!   and a few reads if the session has locks.
 

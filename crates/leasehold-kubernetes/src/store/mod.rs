@@ -5,6 +5,7 @@ mod entries;
 mod expiry;
 pub(crate) mod leftovers;
 mod listings;
+mod read_batch;
 pub(crate) mod reader;
 mod registers;
 mod session;
@@ -18,9 +19,9 @@ use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
-    UpdateEntry, VersionedValue,
+    AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
+    GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
+    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -123,7 +124,7 @@ impl Store for KubernetesStore {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
         let call = self.session.call("listing entries")?;
-        let leases = self.session.read_queue(&call, queue).await?;
+        let leases = self.session.read_queues(&call, &[queue]).await?;
 
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
         entries.sort_by_key(|entry| entry.order);
@@ -209,6 +210,10 @@ impl Store for KubernetesStore {
         let Some(lease) = lease else { return Ok(None) };
         let Some(record) = lease.register_record() else { return Ok(None) };
         Ok(record.value.clone().map(|Base64(value)| VersionedValue { value, version: lease.version() }))
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>> {
+        self.session.read_batch(reads).await
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {

@@ -10,9 +10,11 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPage, KeyPath, VersionedValue, async_trait, scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, KeyKind, KeyPage, KeyPath, VersionedValue, async_trait,
+    scan_registers,
 };
 
+use super::read_batch::{Listed, queues_to_list};
 use super::registers::{list_keys, record_of};
 use crate::connection::Api;
 use crate::layout::{Layout, register_name};
@@ -82,6 +84,21 @@ impl Reader for KubernetesReader {
         let lease = self.layout.decode(object)?;
         let value = record_of(&call, &lease)?.value.clone();
         Ok(value.map(|Base64(value)| VersionedValue { value, version: lease.version() }))
+    }
+
+    async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        const WHAT: &str = "reading a batch";
+        let mut listed = Listed::default();
+
+        // A reader lists the whole queue even for a single entry.
+        let queues = queues_to_list(reads, |_| true);
+        if !queues.is_empty() {
+            let leases = self.list_live(WHAT, &self.layout.select_queues(&queues)).await?;
+            listed.add_queues(&queues, &leases);
+        }
+        listed.list_registers(&self.api.call(WHAT), &self.layout, reads).await?;
+
+        Ok(listed.answers(reads))
     }
 
     async fn registers(

@@ -1,6 +1,14 @@
-//! The number of requests sent by holders and waiters.
+//! The number of requests sent by holders, waiters and batched reads.
+
+use std::sync::Arc;
 
 use futures_util::future::join_all;
+use leasehold_core::backend::{AttemptIds, BatchRead, Fingerprint, KeyKind, LockBackend, Recency, Session};
+use leasehold_fixtures::contract::{
+    enqueue, filled_register, held_locks, lock, register, session_options, unanswered, written_registers,
+};
+use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
+use leasehold_testkit::TEST_TIMEOUT;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
@@ -55,4 +63,64 @@ async fn a_waiter_neither_polls_nor_reads_from_the_api_server_cache() {
     let reports = 1 + (began.elapsed().as_secs() / 10).ilog2() as usize;
     assert!(requests.len() <= 1 + reports, "{requests:#?}");
     assert!(requests.iter().all(|line| lists_queue(line)), "{requests:#?}");
+}
+
+/// Opens a session and a read-only connection through the gateway.
+async fn session_and_reader(fixture: &Fixture) -> [Arc<dyn Session>; 2] {
+    let config = KubernetesConfig::new(&fixture.namespace).kubeconfig(fixture.via_gateway());
+    let backend = KubernetesBackend::new(config).unwrap();
+    let options = || session_options(HOUR, TEST_TIMEOUT);
+    [backend.open_session(options()).await.unwrap(), backend.open_read_only(options()).await.unwrap()]
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_batch_costs_one_listing_for_queues_and_one_for_hashed_registers() {
+    let fixture = Fixture::new().await;
+    let [session, reader] = session_and_reader(&fixture).await;
+    let mut reads = held_locks(&*session, 20).await;
+    reads.extend(written_registers(&*session, KeyKind::Once, 20).await);
+
+    for session in [&session, &reader] {
+        assert_eq!(unanswered(&**session, &reads).await, [0_usize; 0]);
+
+        fixture.gateway.take_requests();
+        session.read_batch(&reads, Recency::Current).await.unwrap();
+        let requests = fixture.gateway.take_requests();
+        assert_eq!(requests.iter().filter(|line| lists_queue(line)).count(), 2, "{requests:#?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_batch_of_single_entries_does_not_list_the_other_waiters() {
+    let fixture = Fixture::new().await;
+    let [session, _] = session_and_reader(&fixture).await;
+    let [other, _] = session_and_reader(&fixture).await;
+    let ids = AttemptIds::new().unwrap();
+    held_locks(&*other, 1).await;
+
+    let mut reads = Vec::new();
+    for number in 0..8 {
+        let queue = lock(&format!("{number:04}"));
+        let predecessor = enqueue(&*other.queue(&queue), &ids).await;
+        enqueue(&*session.queue(&queue), &ids).await;
+        reads.push(BatchRead::Entry(queue, predecessor));
+    }
+
+    assert_eq!(unanswered(&*session, &reads).await, [0]);
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_fingerprint_with_another_prefix_does_not_match() {
+    let fixture = Fixture::new().await;
+    let sessions = session_and_reader(&fixture).await;
+    let seen = filled_register(&*sessions[0], &register("r"), 5_000).await;
+    let other = Fingerprint { prefix: "b".into(), ..seen.clone() };
+
+    for session in sessions {
+        assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+        assert!(!session.register_matches(&register("r"), &other).await.unwrap());
+    }
 }
