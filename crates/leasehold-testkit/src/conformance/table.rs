@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn behaviour_table_is_complete_and_matches_the_cases() {
         let numbers: Vec<u32> = behaviours().map(|(number, _)| number).collect();
-        assert_eq!(numbers, (1..=109).collect::<Vec<_>>());
+        assert_eq!(numbers, (1..=110).collect::<Vec<_>>());
         for (row, (number, what)) in BEHAVIOURS.lines().skip(2).zip(behaviours()) {
             assert!(!what.is_empty(), "{row}");
             assert_eq!(
