@@ -6,12 +6,15 @@
 //!    sent separately needs a retry, it starts the next batch. Otherwise, occasional failures would
 //!    keep a large batch from ever succeeding.
 //! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
-//!    and the size of each later one [depends on the previous reply](batch::size_after).
+//!    and each later one is limited by the [size](batch::size_after) of the previous reply and by
+//!    the [time](size_within_timeout) that it took.
 //! 3. Dropping the future cancels the batch in flight.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
+use tokio::time::Instant;
 
 use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::BackendError;
@@ -68,12 +71,15 @@ impl KeyHandle {
     ) -> Result<Vec<Result<BatchAnswer, BackendError>>, Error> {
         let mut all = Vec::with_capacity(unread.len());
         let mut batch_size = batch::FIRST_SIZE;
+        let request_timeout = self.coordinator().engine().request_timeout;
 
         while !unread.is_empty() {
             let reads = Arc::<[BatchRead]>::from(&unread[..batch_size.min(unread.len())]);
+            let started = Instant::now();
             let outcomes = self.read_with_retry(operation, move |live| read(live, reads.clone())).await?;
 
-            batch_size = batch::size_after(&outcomes);
+            let within_timeout = size_within_timeout(outcomes.len(), started.elapsed(), request_timeout);
+            batch_size = batch::size_after(&outcomes).min(within_timeout);
             unread = &unread[outcomes.len()..];
             all.extend(outcomes);
         }
@@ -83,6 +89,13 @@ impl KeyHandle {
     fn error_at(&self, path: &KeyPath, operation: &'static str, error: BackendError) -> Error {
         self.add_context(Error::from_backend(operation, Arc::new(error))).with_name(path.name())
     }
+}
+
+/// Returns how many reads should take a quarter of the request timeout, given that `reads` took
+/// `elapsed`. The time may have been latency, which a very small batch wouldn't save.
+fn size_within_timeout(reads: usize, elapsed: Duration, request_timeout: Duration) -> usize {
+    let factor = (request_timeout / 4).div_duration_f64(elapsed);
+    ((reads as f64 * factor) as usize).max(batch::FIRST_SIZE)
 }
 
 /// Reads a batch up to the first read that needs a retry, and fails if there is nothing before it.
@@ -101,4 +114,15 @@ async fn read(
         }
     }
     Ok(outcomes)
+}
+
+#[cfg(test)]
+#[test]
+fn a_batch_only_grows_if_its_reply_would_arrive_in_time() {
+    let size_after = |millis| size_within_timeout(16, Duration::from_millis(millis), Duration::from_secs(4));
+
+    assert_eq!(size_after(0), usize::MAX);
+    assert_eq!(size_after(125), 128);
+    assert_eq!(size_after(500), 32);
+    assert_eq!(size_after(3_000), batch::FIRST_SIZE);
 }
