@@ -160,9 +160,15 @@ impl LockTarget {
         let mut locks: Vec<_> =
             self.recipes(chosen).into_iter().map(|kind| (kind, target.to_owned())).collect();
 
-        let runs = self.runs(admin, chosen).await?;
-        locks.extend(runs.into_iter().map(|run| (RecipeArg::Once, run.name)));
+        if self.may_be_job(chosen) {
+            let runs = admin.names(Recipe::Once, join_names(target, "")).await?;
+            locks.extend(runs.into_iter().map(|name| (RecipeArg::Once, name)));
+        }
         Ok(locks)
+    }
+
+    fn may_be_job(&self, chosen: Option<RecipeArg>) -> bool {
+        self.layout.is_none() && self.recipes(chosen).contains(&RecipeArg::Once)
     }
 
     /// Returns the queues of the running occurrences, if the target may refer to a job.
@@ -171,7 +177,7 @@ impl LockTarget {
         admin: &Admin,
         chosen: Option<RecipeArg>,
     ) -> Result<Vec<QueueInfo>, Error> {
-        if self.layout.is_some() || !self.recipes(chosen).contains(&RecipeArg::Once) {
+        if !self.may_be_job(chosen) {
             return Ok(Vec::new());
         }
         admin.queues(Recipe::Once, join_names(self.name_or_path(), "")).await
