@@ -6,8 +6,8 @@
 //! 3. No label identifies a single entry. An entry is therefore only read through its queue if the
 //!    cache shows that this downloads no other Leases than the wanted ones and the session's own.
 //! 4. No label identifies a register either, unless its kind is hashed. Others are left unanswered.
-//! 5. So are a missing entry or register, a damaged register and a staged write, because the
-//!    separate read has more to do in those cases.
+//! 5. A read is also left unanswered if it finds a missing entry or register, a damaged register
+//!    or a staged write, because the separate read has more to do in those cases.
 
 use std::collections::{HashMap, HashSet};
 
