@@ -18,24 +18,15 @@
 //!
 //! # Overhead
 //!
-//! With both features disabled, acquiring and releasing an uncontended lock on the memory backend
-//! takes 22,700 instructions and 22 allocations (Valgrind, x86-64, release build, rustc 1.95). The
-//! features add:
+//! Neither feature sends extra requests, and the CPU time that they add is small compared with the
+//! round trip that acquiring a lock takes on a real service. Spans and events cost very little
+//! unless a subscriber enables them, but formatting every `debug` event takes more CPU time than
+//! the engine spends on an uncontended lock. Metrics add several allocations to each lock, even if
+//! no recorder is installed.
 //!
-//! | feature | instructions | allocations |
-//! |---|---|---|
-//! | `tracing`, no subscriber | 800 | 0 |
-//! | `tracing`, subscriber at level `info` | 800 | 0 |
-//! | `tracing`, subscriber formatting each `debug` event, without I/O | 38,700 | 12 |
-//! | `metrics`, no recorder | 3,900 | 7 |
-//! | `metrics`, `metrics-exporter-prometheus` 0.19 recorder | 11,100 | 21 |
-//!
-//! For comparison, a thousand instructions take a few tenths of a microsecond, whereas acquiring a
-//! lock on a real service takes at least one round trip. Neither feature sends extra requests. The
-//! figures assume that the subscriber or recorder is called directly. Passing a report through a
-//! [delivery queue](#delivery) instead adds an allocation and a mutex operation. The thread that
-//! drains each queue wakes at most twice per millisecond, unless a large burst of reports or a
-//! shutdown wakes it early.
+//! Passing a report through a [delivery queue](#delivery) costs an allocation and a mutex
+//! operation. The thread that drains each queue wakes at most twice per millisecond, unless a large
+//! burst of reports or a shutdown wakes it early.
 //!
 //! # Implementation
 //!
