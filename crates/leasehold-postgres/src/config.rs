@@ -10,7 +10,12 @@ use crate::connection::encryption::{TlsRequirement, TlsSettings};
 
 /// Hosts, credentials and durability options for PostgreSQL.
 ///
-/// Unlike a URL, a `PostgresConfig` does not fall back to the `PG…` environment variables.
+/// Unlike a URL, a `PostgresConfig` reads neither the `PG…` environment variables nor the files in
+/// `~/.postgresql`.
+///
+/// With the `tls` feature, connections are encrypted if the server offers TLS, but its certificate
+/// isn't verified, as with `sslmode=prefer`. Call `tls` to require a verified server, or
+/// [`disable_tls`](Self::disable_tls) to turn encryption off.
 ///
 /// ```
 /// use leasehold_postgres::{PostgresBackend, PostgresConfig};
@@ -57,7 +62,7 @@ impl PostgresConfig {
             application_name: "leasehold".to_owned(),
             channel_binding: ChannelBinding::Prefer,
             #[cfg(feature = "tls")]
-            tls: None,
+            tls: Some(TlsSettings::opportunistic()),
             synchronous_replicas: false,
             create_schema: true,
         }
@@ -78,7 +83,7 @@ impl PostgresConfig {
 
     /// Requires TLS and verifies server certificates, like `sslmode=verify-full`.
     ///
-    /// TLS is off by default. Connections to a Unix socket are never encrypted.
+    /// Connections to a Unix socket are never encrypted.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(TlsSettings {
@@ -87,6 +92,18 @@ impl PostgresConfig {
             verification: Verification::IssuerAndHost,
         });
         self
+    }
+
+    /// Turns TLS off even if the server offers it, like `sslmode=disable`.
+    ///
+    /// Depending on the server's authentication method, the password may then cross the network in
+    /// clear text.
+    pub fn disable_tls(self) -> Self {
+        Self {
+            #[cfg(feature = "tls")]
+            tls: None,
+            ..self
+        }
     }
 
     /// Sets the application name shown in `pg_stat_activity`. Defaults to `leasehold`.

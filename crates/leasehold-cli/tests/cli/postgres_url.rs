@@ -9,6 +9,7 @@ use leasehold::postgres::{PostgresBackend, PostgresConfig};
 use leasehold::tls::Tls;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity};
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
@@ -315,6 +316,28 @@ async fn tls_negotiation_and_verification_match_psql() {
 
     let doctor = fixture.run("postgres://shop@localhost:$A?sslmode=require", BINARY, &["doctor"]).await;
     assert!(doctor.status.success() && !text(&doctor.stdout).contains("pooler"), "{doctor:?}");
+}
+
+/// The role `encrypted` can only log in with TLS, and the role `plain` only without.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_config_prefers_tls_like_a_url() {
+    let mut fixture = Fixture::new();
+    let authority = Authority::new("ca");
+    fixture.write("ca.crt", &authority.pem);
+    fixture.write_identity("a", &authority.sign_for(&["elsewhere"]));
+    fixture.start().await;
+    fixture.start().await;
+    let config = |host, role| PostgresConfig::new([fixture.expand(host)]).user(role, "").database("shop");
+    let connect = async |config| {
+        let builder = long_timeout_builder(PostgresBackend::new(config).unwrap());
+        builder.connect().await.map(drop).map_err(|error| error.kind())
+    };
+
+    assert_eq!(connect(config("127.0.0.1:$A", "encrypted")).await, Ok(()));
+    assert_eq!(connect(config("127.0.0.1:$A", "plain")).await, Ok(()));
+    assert_eq!(connect(config("127.0.0.1:$B", "plain")).await, Ok(()));
+    let unencrypted = config("127.0.0.1:$A", "encrypted").disable_tls();
+    assert_eq!(connect(unencrypted).await, Err(ErrorKind::Unauthenticated));
 }
 
 /// PostgreSQL's manual makes a self-signed authority `a`, and a certificate `b` without extensions.

@@ -74,7 +74,7 @@ pub(super) fn configure(
         return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));
     }
 
-    if mode == SslMode::Disable { Ok(config) } else { encrypt(config, mode, files, parameters) }
+    if mode == SslMode::Disable { Ok(config.disable_tls()) } else { encrypt(config, mode, files, parameters) }
 }
 
 /// Returns the mode to use when `sslmode` is not set. `needs_tls` is the URL's `ssl` option.

@@ -33,10 +33,11 @@ pub(crate) async fn command_pooler(pooler: &PgBouncerServer, command: &str) {
     console.batch_execute(command).await.unwrap_or_else(|error| panic!("{command}: {error}"));
 }
 
-/// Returns a backend for a single server, which need not be running yet.
+/// Returns a backend for a single server, which need not be running yet. TLS is off, because the
+/// proxy's framing doesn't know the one-byte reply to a request for it.
 pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     let config = PostgresConfig::new([endpoint]).user("leasehold", "").database("postgres");
-    Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
+    Arc::new(PostgresBackend::new(config.disable_tls()).expect("a sound configuration"))
 }
 
 /// Only the administrator needs no password. SCRAM is too slow in a build without optimisation.
@@ -242,7 +243,7 @@ impl TestService for PostgresTestService {
         let (user, password) = access.login.unwrap_or_else(|| (default.to_owned(), "".into()));
         let config = PostgresConfig::new(access.hosts).user(user, password).database("postgres");
         let config = config.resolver(access.resolver);
-        Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
+        Arc::new(PostgresBackend::new(config.disable_tls()).expect("a sound configuration"))
     }
 
     /// Grants permissions for all namespaces, because they share the same tables.
