@@ -92,9 +92,9 @@ impl LockBackend for PostgresBackend {
         self.dialer.endpoint().to_owned()
     }
 
-    /// Fencing tokens are only as durable as the database, which may forget the newest ones if you
-    /// promote an asynchronous standby. The local deadline is not reported as safe, because a jump
-    /// in the server's clock can expire a session early.
+    /// Fencing tokens are only reported as durable with synchronous standbys, because they
+    /// otherwise depend on the promoted server's clock. The local deadline is not reported as safe,
+    /// because a jump in the server's clock can expire a session early.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens =

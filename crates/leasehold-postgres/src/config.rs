@@ -41,6 +41,7 @@ pub struct PostgresConfig {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<TlsSettings>,
     synchronous_replicas: bool,
+    accept_data_loss: bool,
     create_schema: bool,
 }
 
@@ -64,6 +65,7 @@ impl PostgresConfig {
             #[cfg(feature = "tls")]
             tls: Some(TlsSettings::opportunistic()),
             synchronous_replicas: false,
+            accept_data_loss: false,
             create_schema: true,
         }
     }
@@ -129,6 +131,17 @@ impl PostgresConfig {
         self
     }
 
+    /// Sets whether to grant locks straight after an asynchronous standby is promoted. Defaults to
+    /// `false`.
+    ///
+    /// Such a standby may have missed the latest grants, so by default nothing is granted until a
+    /// TTL has passed since the promotion. Only enable this option if you can tolerate two holders
+    /// after a failover. Fencing tokens keep increasing either way.
+    pub fn accept_data_loss(mut self, accept: bool) -> Self {
+        self.accept_data_loss = accept;
+        self
+    }
+
     /// Sets whether to create the `leasehold` schema if it is missing. Defaults to `true`.
     ///
     /// Turn this off if you manage the database with migrations. You can get the SQL for the
@@ -140,6 +153,10 @@ impl PostgresConfig {
 
     pub(crate) fn has_synchronous_replicas(&self) -> bool {
         self.synchronous_replicas
+    }
+
+    pub(crate) fn accepts_data_loss(&self) -> bool {
+        self.accept_data_loss
     }
 
     pub(crate) fn creates_schema(&self) -> bool {

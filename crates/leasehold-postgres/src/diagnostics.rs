@@ -13,6 +13,7 @@ use crate::connection::route::{Route, Server};
 use crate::connection::settings::SEARCH_PATH;
 use crate::error::{Idempotency, backend_error, corrupt};
 use crate::layout::crash_warning;
+use crate::reply::STALE_SEQUENCE_REMEDY;
 use crate::schema::owner_check_sql;
 
 const WHAT: &str = "diagnosis";
@@ -153,13 +154,19 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
         findings.push(Finding::new(
             Severity::Warning,
             "commits wait for a synchronous standby, but no standby is connected",
-            "start the standby, or clear synchronous_standby_names",
+            "start the standby; only clear synchronous_standby_names if no standby has been promoted",
+        ));
+    } else if waits && asynchronous > 0 {
+        findings.push(Finding::new(
+            Severity::Warning,
+            "a standby is asynchronous while another is synchronous: promoting it can give a lock two holders",
+            "list the standby in synchronous_standby_names, or never promote it",
         ));
     } else if asynchronous > 0 {
         findings.push(Finding::new(
             Severity::Warning,
-            "a standby is asynchronous: promoting it can give a lock two holders and repeat tokens",
-            "list the standby in synchronous_standby_names, or raise the epoch after a failover",
+            "a standby is asynchronous: promoting it can lose recent writes, so completed jobs can run again",
+            "list the standby in synchronous_standby_names",
         ));
     }
     Ok(findings)
@@ -173,7 +180,7 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
         findings.push(Finding::new(
             Severity::Warning,
             format!("free connections for this user: {free}; each session needs two"),
-            "raise max_connections or the CONNECTION LIMIT, or connect through a pooler",
+            "raise max_connections or the CONNECTION LIMIT, or connect through a pooler and give leasehold its own pool",
         ));
     }
 
@@ -198,6 +205,6 @@ async fn sequence_finding(client: &Client) -> Option<Finding> {
         Severity::Problem,
         "the leasehold.revision sequence is behind the stored versions, which can happen after \
          logical replication",
-        "run SELECT leasehold.advance_revision()",
+        STALE_SEQUENCE_REMEDY,
     ))
 }

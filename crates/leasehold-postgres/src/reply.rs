@@ -10,6 +10,10 @@ use tokio_postgres::SimpleQueryRow;
 
 use crate::error::corrupt;
 
+/// The advice for a sequence that is behind the stored versions.
+pub(crate) const STALE_SEQUENCE_REMEDY: &str = "if this followed a restore, repeat the restore; otherwise have \
+    the schema's owner run SELECT leasehold.advance_revision()";
+
 /// An SQL function's reply. The first line holds the outcome and its numbers, and more lines may
 /// follow.
 pub(crate) struct Reply {
@@ -34,10 +38,8 @@ impl Reply {
                     "{what}: the leasehold.revision sequence is behind its rows, so tokens would decrease; \
                      this can happen after logical replication or a restore into a previously used database"
                 );
-                let remedy = "if this followed a restore, repeat the restore; otherwise have the \
-                              schema's owner run SELECT leasehold.advance_revision()";
                 let kind = BackendErrorKind::Corrupt;
-                Err(BackendError::new(kind, message).with_remedy(kind, remedy))
+                Err(BackendError::new(kind, message).with_remedy(kind, STALE_SEQUENCE_REMEDY))
             }
             text => Ok(Self { what, text: text.to_owned() }),
         }

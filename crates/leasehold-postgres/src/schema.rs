@@ -102,7 +102,7 @@ pub fn fence_creation_sql() -> String {
 pub fn grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
     let role = role.as_ref();
     let tables = "SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold";
-    grant(role, &[tables, "USAGE, SELECT ON ALL SEQUENCES IN SCHEMA leasehold"])
+    grant(role, &[tables, "USAGE, SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA leasehold"])
 }
 
 /// Returns the statements that allow `role` to check fencing tokens, without giving it access to

@@ -22,7 +22,9 @@
 //!    unanswered request. Whichever succeeds first wins.
 //! 7. A replaced primary may still answer reads, so a connection's task exits when the session
 //!    opens a newer connection to a different server.
-//! 8. The `current` lock is never held across an await.
+//! 8. Once the session is open, a new connection [checks for a failover](incarnation) before any
+//!    caller can use it.
+//! 9. The `current` lock is never held across an await.
 //!
 //! A request returns within its timeout. If it was not sent by then, it was not applied. A request
 //! is a single message, so it arrives completely or not at all. A dropped request may have been
@@ -33,6 +35,7 @@ pub(crate) mod dialer;
 pub(crate) mod encryption;
 mod handshake_pid;
 pub(crate) mod inbox;
+pub(crate) mod incarnation;
 pub(crate) mod route;
 pub(crate) mod settings;
 pub(crate) mod subscriber;
@@ -51,6 +54,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::dialer::{Dialed, Dialer, Instance};
 use self::inbox::Inbox;
+use self::incarnation::{IncarnationCheck, same_server_sql};
 use self::settings::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 use crate::reply::Reply;
@@ -104,6 +108,7 @@ pub(crate) struct Destination {
     pub(crate) is_read_only: bool,
     /// Set once the session has checked the server and its schema.
     pub(crate) opened: OnceLock<()>,
+    pub(crate) incarnation: IncarnationCheck,
 }
 
 impl Destination {
@@ -119,6 +124,7 @@ impl Destination {
             request_timeout,
             is_read_only: false,
             opened: OnceLock::new(),
+            incarnation: IncarnationCheck::default(),
         }
     }
 
@@ -126,6 +132,11 @@ impl Destination {
     /// before the next renewal, which must use a new connection.
     fn renewal_time_limit(&self) -> Duration {
         renewal_timeout(self.ttl).mul_f32(0.9)
+    }
+
+    /// Returns how long to delay grants after a promotion that may have lost commits.
+    fn grant_delay(&self) -> Duration {
+        if self.dialer.config().accepts_data_loss() { Duration::ZERO } else { self.ttl }
     }
 
     /// Returns the settings. A commit counts as stalled shortly before a renewal or request gives
@@ -187,6 +198,12 @@ impl Connection {
     pub(crate) async fn run_until(&self, deadline: Instant, call: &Call) -> Result<Rows, BackendError> {
         let server = self.server(deadline, call.what).await?;
         self.run_on(&server, deadline, call).await
+    }
+
+    /// Checks for a failover on the current connection. New connections do this themselves.
+    pub(crate) async fn check_incarnation(&self, deadline: Instant) -> Result<(), BackendError> {
+        let rows = self.run_until(deadline, &IncarnationCheck::call()).await?;
+        self.destination.incarnation.record(&rows, self.destination.grant_delay())
     }
 
     /// Returns the connection for a renewal.
@@ -322,9 +339,13 @@ impl Connection {
             raise_to(&discarded_up_to, generation);
         }));
 
-        let prefix = settings.request_prefix(is_pooled);
+        let mut prefix = settings.request_prefix(is_pooled);
+        if is_pooled && !settings.is_read_only {
+            prefix += &same_server_sql(&instance.id);
+        }
+
         let is_slow = AtomicBool::new(false);
-        Ok(ServerConnection {
+        let server = ServerConnection {
             generation,
             is_pooled,
             instance,
@@ -333,7 +354,13 @@ impl Connection {
             prefix,
             cancelled_standby_waits,
             _task,
-        })
+        };
+
+        if settings.is_open && !settings.is_read_only {
+            let rows = self.exchange(&server, &IncarnationCheck::call()).await?;
+            self.destination.incarnation.record(&rows, self.destination.grant_delay())?;
+        }
+        Ok(server)
     }
 
     async fn exchange(&self, server: &ServerConnection, call: &Call) -> Result<Rows, BackendError> {

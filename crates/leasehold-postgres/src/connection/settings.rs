@@ -105,7 +105,10 @@ fn stalled_commit_sql(threshold: Duration) -> String {
 /// Returns the error for a result of [`stalled_commit_sql`].
 pub(super) fn stalled_commit_error(what: &str, endpoint: &str, wait_event: &str) -> BackendError {
     let (cause, remedy) = match wait_event {
-        "SyncRep" => ("a synchronous standby", "start the standby, or change synchronous_standby_names"),
+        "SyncRep" => (
+            "a synchronous standby",
+            "start the standby; only change synchronous_standby_names if no standby has been promoted",
+        ),
         _ => ("the disk", "check the disk that holds the server's write-ahead log"),
     };
 

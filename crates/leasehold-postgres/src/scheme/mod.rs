@@ -65,8 +65,12 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     let config = security::configure(config, &mut parameters)?;
 
     let synchronous = url.take_flag("synchronous_replicas")?.unwrap_or(false);
+    let accepts_data_loss = url.take_flag("accept_data_loss")?.unwrap_or(false);
     let creates_schema = url.take_flag("create_schema")?.unwrap_or(true);
-    Ok(config.synchronous_replicas(synchronous).create_schema(creates_schema))
+    Ok(config
+        .synchronous_replicas(synchronous)
+        .accept_data_loss(accepts_data_loss)
+        .create_schema(creates_schema))
 }
 
 fn non_empty(text: String) -> Option<String> {

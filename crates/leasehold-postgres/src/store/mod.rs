@@ -16,6 +16,8 @@
 //!    standby. With such standbys, a grant therefore needs a commit after the rule is satisfied:
 //!    either the enqueue itself, if the queue was empty, or a [confirmation](Store::confirm_grant).
 //!    Once the standby has that commit, it has all earlier ones too.
+//! 6. Without such standbys, a promotion can forget a holder, so confirmations fail until [that
+//!    holder's deadline has passed](crate::connection::incarnation).
 
 pub(crate) mod batcher;
 mod read_batch;
@@ -105,6 +107,7 @@ impl PostgresStore {
         let settings = destination.settings();
         destination.dialer.check_single_primary(WHAT, &server.instance, settings, timeout).await?;
         let _ = destination.opened.set(());
+        requests.check_incarnation(deadline).await?;
 
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
@@ -234,14 +237,22 @@ impl Store for PostgresStore {
         let statement = sql!(
             "SELECT concat_ws(' ', leasehold.sweep(), (SELECT ceil(1000 * (date_part('epoch', min(expires_at)) \
              - date_part('epoch', statement_timestamp())))::bigint \
-             FROM leasehold.sessions WHERE {} AND expires_at > statement_timestamp() AND id <> {}))",
+             FROM leasehold.sessions WHERE {} AND expires_at > statement_timestamp() AND id <> {})), \
+             current_setting('synchronous_standby_names') <> ''",
             is_awaited,
             self.id
         );
         let call = Call::repeatable("removing expired sessions", statement);
 
         loop {
-            let reply = self.requests.call(&call).await?;
+            let rows = self.requests.run(&call).await?;
+
+            let has_synchronous_standby = Reply::new(call.what, rows.first(), 1)?.is_true();
+            if has_synchronous_standby != self.requests.destination.incarnation.has_synchronous_standby() {
+                self.requests.check_incarnation(self.requests.deadline()).await?;
+            }
+
+            let reply = Reply::of_call(call.what, &rows)?;
             let has_more = reply.is_true();
             if !has_more {
                 let next_expiry = reply.number(1).ok().map(Duration::from_millis);
@@ -255,7 +266,8 @@ impl Store for PostgresStore {
     }
 
     fn warnings(&self) -> Vec<Finding> {
-        Vec::from_iter(self.durability.crash_warning.clone())
+        let Durability { crash_warning, permission_warnings, .. } = &self.durability;
+        crash_warning.iter().chain(permission_warnings).cloned().collect()
     }
 
     fn needs_polling(&self) -> bool {
@@ -405,6 +417,13 @@ impl Store for PostgresStore {
     }
 
     fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
+        let Destination { incarnation, dialer, .. } = &*self.requests.destination;
+        if !queue.native_kind().is_some_and(KeyKind::is_only_observed)
+            && let Err(error) = incarnation.allow_grant(dialer.endpoint())
+        {
+            return Some(Box::pin(async { Err(error) }));
+        }
+
         if !self.durability.has_synchronous_standby {
             return None;
         }

@@ -17,7 +17,8 @@ const TTL: Duration = Duration::from_secs(30);
 async fn new_coordinator(servers: [&PostgresServer; 2]) -> Coordinator {
     let hosts = servers.map(PostgresServer::endpoint);
     let config = PostgresConfig::new(hosts).user("leasehold", "").database("postgres");
-    long_timeout_builder(PostgresBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
+    let backend = PostgresBackend::new(config.accept_data_loss(true)).unwrap();
+    long_timeout_builder(backend).ttl(TTL).connect().await.unwrap()
 }
 
 #[tokio::test]

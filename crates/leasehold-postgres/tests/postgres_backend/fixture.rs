@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, CoordinatorBuilder, Mutex};
+use leasehold_core::{Coordinator, CoordinatorBuilder, FencingToken, Mutex};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_fixtures::until;
+use leasehold_postgres::schema::{creation_sql, grant_sql};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_testkit::TEST_TIMEOUT;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
 use crate::service::client;
@@ -53,6 +54,14 @@ pub(crate) async fn new_coordinator(endpoint: String, ttl: Duration) -> Coordina
 
 pub(crate) fn session_of(coordinator: &Coordinator) -> String {
     coordinator.status().borrow().session.clone().expect("the coordinator has a session")
+}
+
+/// Acquires and releases a mutex, and returns its token.
+pub(crate) async fn next_token(coordinator: &Coordinator) -> FencingToken {
+    let guard = soon(coordinator.mutex("tokens").lock()).await.unwrap();
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+    token
 }
 
 /// Acquires and releases the mutex `count` times.
@@ -103,6 +112,17 @@ impl Admin {
     #[track_caller]
     pub(crate) fn until_count(&self, rows: &str, count: u64) -> impl Future<Output = ()> {
         until(async move || self.count(rows).await == count)
+    }
+
+    /// Creates the schema if it is missing, and a role that may use it.
+    pub(crate) async fn create_role(&self, role: &str) {
+        self.run(&format!("CREATE ROLE {role} LOGIN; {}{}", creation_sql(), grant_sql(role).unwrap())).await;
+    }
+
+    /// Creates a role with the grants that version 0.5 printed, which can't advance the sequence.
+    pub(crate) async fn create_role_without_advance(&self, role: &str) {
+        self.create_role(role).await;
+        self.run(&format!("REVOKE UPDATE ON SEQUENCE leasehold.revision FROM {role}")).await;
     }
 
     /// Stops the coordinator and waits until its connections have closed. A server process

@@ -22,6 +22,8 @@ mod logical_replication;
 mod manual_edits;
 mod permissions;
 mod pooler;
+mod promotion;
 mod replaced_primary;
+mod restores;
 mod schema;
 mod standby;

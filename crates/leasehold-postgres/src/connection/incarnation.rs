@@ -1,0 +1,108 @@
+//! Protects locks and tokens from a server that has forgotten its latest commits.
+//!
+//! # Implementation
+//!
+//! 1. An *incarnation* is a running server together with the files of leasehold's sequence and
+//!    registers, so a restart, a failover and a restore each start a new one. A row in
+//!    `leasehold.registers` describes the last incarnation that a client saw.
+//! 2. Each connection of a session [checks the row](IncarnationCheck::call) before it carries any
+//!    request that could draw a number or lead to a grant. Behind a pooler, the server can change
+//!    without a reconnection, so each request [fails](same_server_sql) if that has happened, which
+//!    replaces the connection.
+//! 3. The first connection to a new incarnation moves the sequence to the clock, while the others
+//!    wait. The sequence starts at the clock and no server draws a number per microsecond, so this
+//!    passes every number that was forgotten. Going any further would break that argument for the
+//!    next restore.
+//! 4. If the timeline has changed and the previous server had no synchronous standby, a holder may
+//!    have been forgotten, or its session may wrongly look expired. The old primary stopped before
+//!    the promotion, so that holder's deadline is at most a TTL later. A holder that reconnects
+//!    sooner finds out about its loss by reconciling. A session therefore
+//!    [grants nothing](IncarnationCheck::allow_grant) until its own TTL has passed since the
+//!    promotion. Renewals, releases and registers go on.
+//! 5. Without a row there is nothing to compare with, so a new database never waits.
+//! 6. The check is idempotent, and its result doesn't depend on storing the row. If the row is lost
+//!    or can't be written, the next connection advances the sequence again and assumes a later
+//!    promotion. A role that can't advance the sequence or read the timeline leaves that part of
+//!    the row for another role.
+//! 7. The standbys can change without a reconnection, so the session's sweep repeats the check when
+//!    it sees that they have.
+//!
+//! A dropped check belongs either to a connection that is never used, or to a sweep whose session
+//! has ended.
+
+use std::time::Duration;
+
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use tokio::time::Instant;
+use tokio_postgres::SimpleQueryRow;
+
+use super::Call;
+use crate::reply::Reply;
+use crate::sql::sql;
+
+const WHAT: &str = "checking for a failover";
+
+/// What a session has learned from its checks.
+#[derive(Default)]
+pub(crate) struct IncarnationCheck(Mutex<Findings>);
+
+#[derive(Default)]
+struct Findings {
+    has_synchronous_standby: bool,
+    /// The time by which every forgotten holder has lost its lock.
+    grants_from: Option<Instant>,
+}
+
+impl IncarnationCheck {
+    /// Returns the request whose reply goes to [`Self::record`].
+    pub(super) fn call() -> Call {
+        Call::repeatable(WHAT, include_str!("incarnation.sql").to_owned())
+    }
+
+    /// Records the reply to a check. `grant_delay` is how long to wait after a promotion.
+    pub(super) fn record(&self, rows: &[SimpleQueryRow], grant_delay: Duration) -> Result<(), BackendError> {
+        let reply = Reply::of_call(WHAT, rows)?;
+        let since_promotion = Duration::from_micros(reply.number(1)?);
+        let grants_from = grant_delay.checked_sub(since_promotion).map(|left| Instant::now() + left);
+
+        let mut findings = self.0.lock();
+        findings.has_synchronous_standby = reply.is_true();
+        findings.grants_from = findings.grants_from.max(grants_from);
+        Ok(())
+    }
+
+    /// Returns `true` if the server waited for a synchronous standby at the last check.
+    pub(crate) fn has_synchronous_standby(&self) -> bool {
+        self.0.lock().has_synchronous_standby
+    }
+
+    /// Fails with `Unavailable` while a forgotten holder may still have a lock.
+    pub(crate) fn allow_grant(&self, endpoint: &str) -> Result<(), BackendError> {
+        let Some(grants_from) = self.0.lock().grants_from else { return Ok(()) };
+        let left = grants_from.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Ok(());
+        }
+
+        let kind = BackendErrorKind::Unavailable;
+        let seconds = left.as_secs() + 1;
+        let message = format!(
+            "PostgreSQL at {endpoint} has just been promoted and may have forgotten a holder, so no lock \
+             is granted for another {seconds}s"
+        );
+        Err(BackendError::new(kind, message)
+            .with_remedy(kind, "try again later; a synchronous standby avoids this delay"))
+    }
+}
+
+/// Returns a statement that fails unless the server is the [instance](super::dialer::Instance)
+/// `id`.
+pub(super) fn same_server_sql(id: &str) -> String {
+    sql!(
+        "DO $$ BEGIN IF encode(timestamptz_send(pg_postmaster_start_time()), 'hex') <> {} THEN \
+         RAISE cannot_connect_now USING MESSAGE = 'the server behind the pooler has changed'; \
+         END IF; END $$; ",
+        id
+    )
+}
