@@ -29,11 +29,11 @@ pub(crate) async fn server_with(settings: &[&str]) -> PostgresServer {
 
 /// Starts a primary and its synchronous standby, in this order.
 pub(crate) async fn synchronous_pair() -> (PostgresServer, PostgresServer) {
-    // The primary keeps the log for a standby that is down.
-    let settings = ["wal_keep_size=64MB"];
-    let (primary, standby) = tokio::join!(server_with(&settings), server_with(&settings));
-    standby.follow(&primary.endpoint()).await;
+    let (primary, standby) = tokio::join!(server_with(&[]), server_with(&[]));
     let admin = Admin::of(&primary).await;
+    // The primary keeps the log for a standby that is down. Version 12 has no `wal_keep_size`.
+    admin.run("SELECT pg_create_physical_replication_slot('keep_log', true)").await;
+    standby.follow(&primary.endpoint()).await;
     admin.run("ALTER SYSTEM SET synchronous_standby_names = '*'").await;
     admin.run("SELECT pg_reload_conf()").await;
     admin.until_count("pg_stat_replication WHERE sync_state = 'sync'", 1).await;
