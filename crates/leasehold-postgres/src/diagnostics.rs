@@ -148,13 +148,14 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
         findings.push(Finding::new(
             Severity::Problem,
             "synchronous_replicas=true, but the server has no synchronous standby configured",
-            "set synchronous_standby_names, or remove the option",
+            "set synchronous_standby_names; only remove the option if a failover may lose recent writes",
         ));
     } else if waits && standbys == 0 {
         findings.push(Finding::new(
             Severity::Warning,
             "commits wait for a synchronous standby, but no standby is connected",
-            "start the standby; only clear synchronous_standby_names if no standby has been promoted",
+            "start the standby; only clear synchronous_standby_names if you won't promote that standby, \
+             and none has been promoted",
         ));
     } else if waits && asynchronous > 0 {
         findings.push(Finding::new(

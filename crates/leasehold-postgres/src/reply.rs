@@ -11,8 +11,8 @@ use tokio_postgres::SimpleQueryRow;
 use crate::error::corrupt;
 
 /// The advice for a sequence that is behind the stored versions.
-pub(crate) const STALE_SEQUENCE_REMEDY: &str = "if this followed a restore, repeat the restore; otherwise have \
-    the schema's owner run SELECT leasehold.advance_revision()";
+pub(crate) const STALE_SEQUENCE_REMEDY: &str = "if this followed a restore, repeat the restore; otherwise let \
+    the subscriber catch up, and have the schema's owner run SELECT leasehold.advance_revision()";
 
 /// An SQL function's reply. The first line holds the outcome and its numbers, and more lines may
 /// follow.

@@ -228,7 +228,7 @@ impl Dialer {
             }
             Role::Standby => (
                 "is a standby",
-                "point the URL at the primary; promote the standby only if the primary is gone",
+                "point the URL at the primary; only promote the standby once the primary has been stopped",
             ),
         };
 

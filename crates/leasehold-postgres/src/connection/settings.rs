@@ -107,7 +107,8 @@ pub(super) fn stalled_commit_error(what: &str, endpoint: &str, wait_event: &str)
     let (cause, remedy) = match wait_event {
         "SyncRep" => (
             "a synchronous standby",
-            "start the standby; only change synchronous_standby_names if no standby has been promoted",
+            "start the standby; only remove it from synchronous_standby_names if you won't promote it, \
+             and none has been promoted",
         ),
         _ => ("the disk", "check the disk that holds the server's write-ahead log"),
     };
