@@ -39,7 +39,9 @@ pub(crate) fn kind_of(error: &Error, idempotency: Idempotency) -> BackendErrorKi
         | Error::QuotaExceeded => BackendErrorKind::Unavailable,
         // The session has ended, so all further requests are rejected.
         Error::SessionExpired | Error::ClientClosed => BackendErrorKind::SessionLost,
-        Error::AuthFailed => BackendErrorKind::Unauthenticated,
+        // The client was refused on reconnection, and only the `takeover` can tell whether the
+        // credentials are to blame.
+        Error::AuthFailed => BackendErrorKind::Unavailable,
         Error::NoAuth => BackendErrorKind::PermissionDenied,
         Error::InvalidAcl | Error::BadArguments(_) => BackendErrorKind::InvalidConfig,
         Error::Unimplemented | Error::ReconfigDisabled => BackendErrorKind::Unsupported,
@@ -86,18 +88,25 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
         BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server accepted the request"),
         BackendErrorKind::Indeterminate => format!("{what}: the reply was lost"),
         BackendErrorKind::SessionLost => format!("{what}: the ZooKeeper session has ended"),
-        BackendErrorKind::Unauthenticated => {
-            let message = format!("{what}: ZooKeeper rejected the credentials");
-            let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
-                          and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false; \
-                          URLs don't support Kerberos";
-            return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
-        }
         BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper denied permission"),
         _ => format!("{what}: ZooKeeper returned an error: {error}"),
     };
 
     BackendError::new(kind, message).with_source(error)
+}
+
+/// Converts an error from a new client, which is only refused if its credentials are wrong.
+pub(crate) fn login_error(what: &str, error: Error) -> BackendError {
+    if error != Error::AuthFailed {
+        return backend_error(what, Idempotency::ReadOnly, error);
+    }
+
+    let kind = BackendErrorKind::Unauthenticated;
+    let message = format!("{what}: ZooKeeper rejected the credentials");
+    let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
+                  and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false; \
+                  URLs don't support Kerberos";
+    BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
 }
 
 #[cfg(test)]
@@ -119,7 +128,7 @@ mod tests {
             (Error::Throttled, Kind::Unavailable, Kind::Unavailable),
             (Error::SessionExpired, Kind::SessionLost, Kind::SessionLost),
             (Error::ClientClosed, Kind::SessionLost, Kind::SessionLost),
-            (Error::AuthFailed, Kind::Unauthenticated, Kind::Unauthenticated),
+            (Error::AuthFailed, Kind::Unavailable, Kind::Unavailable),
             (Error::NoAuth, Kind::PermissionDenied, Kind::PermissionDenied),
             (Error::InvalidAcl, Kind::InvalidConfig, Kind::InvalidConfig),
             (Error::UnexpectedErrorCode(LOCAL_SESSION), Kind::InvalidConfig, Kind::InvalidConfig),

@@ -38,7 +38,7 @@ use crate::config::{AuthMethod, Login, ZooKeeperConfig};
 #[cfg(feature = "tls")]
 use crate::connection::tls::{SessionCertificates, TlsSettings};
 use crate::diagnostics::probe;
-use crate::error::{Idempotency, backend_error};
+use crate::error::login_error;
 
 /// The bounds of the silence timeout, after which the client tries another server. We use a fifth
 /// of the TTL, because with the client's default of two fifths, a frozen server would use up most
@@ -322,7 +322,7 @@ impl fmt::Display for Server {
 
 impl ClientSettings {
     /// Returns the connect string that the main client uses for the life of the session.
-    fn main_connect_string(&self) -> String {
+    pub(super) fn main_connect_string(&self) -> String {
         let mut entries = Vec::new();
         for server in &self.servers {
             let direct = self.direct_entries(server);
@@ -361,7 +361,7 @@ impl ClientSettings {
                 _ => endpoint.address().to_string(),
             };
             let connecting = connect(self.connect_string(&[entry]));
-            connecting.map_err(|error| backend_error("connection", Idempotency::ReadOnly, error))
+            connecting.map_err(|error| login_error("connection", error))
         };
 
         match self.endpoints.connect(try_endpoint).await {

@@ -85,7 +85,12 @@ pub(crate) async fn wait_before_retry(
         if error != Error::ConnectionLoss {
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        wait_connected(&client).await
+
+        match wait_connected(&client).await {
+            // The next attempt gets the new client once the `takeover` has finished.
+            Err(Error::AuthFailed) => Ok(()),
+            connected => connected,
+        }
     };
 
     tokio::select! {

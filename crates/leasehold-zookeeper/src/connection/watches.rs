@@ -40,7 +40,7 @@ use leasehold_core::backend::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat};
+use zookeeper_client::{Client, Error, EventType, OneshotWatcher, SessionState, Stat};
 
 use crate::connection::DisconnectTracker;
 use crate::queue::layout::Layout;
@@ -125,7 +125,7 @@ impl InitialState {
 /// The event that fired a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
-    /// The node was created or changed.
+    /// The node may have been created or changed.
     Changed,
     /// The node was deleted without an earlier change.
     Deleted,
@@ -401,6 +401,8 @@ async fn wait_event(watcher: OneshotWatcher, disconnect_tracker: DisconnectTrack
     match event.event_type {
         EventType::NodeDeleted if disconnect_tracker.has_stayed_connected() => NodeEvent::Deleted,
         EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
+        // The waiter has to set its watch again after the `takeover`.
+        EventType::Session if event.session_state == SessionState::AuthFailed => NodeEvent::Changed,
         EventType::Session => NodeEvent::SessionEnded,
         EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {
             NodeEvent::Changed

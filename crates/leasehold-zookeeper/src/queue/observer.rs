@@ -228,8 +228,12 @@ impl Observer {
     async fn advance(&self, state: WatchState) -> Option<(WatchEvent<Vec<EntryChange>>, WatchState)> {
         let next = match state {
             WatchState::Open(mut watcher, reservation) => {
-                let event = self.next_events(&mut watcher).await?;
-                return Some((event, WatchState::Open(watcher, reservation)));
+                return match self.next_events(&mut watcher).await {
+                    Ok(event) => Some((event, WatchState::Open(watcher, reservation))),
+                    // The watch has to be added again after the `takeover`.
+                    Err(SessionState::AuthFailed) => Some((WatchEvent::Interrupted, WatchState::Closed)),
+                    Err(_) => None,
+                };
             }
             WatchState::Closed => {
                 self.reset(PersistentWatch::Absent);
@@ -252,9 +256,12 @@ impl Observer {
         }
     }
 
-    /// Waits for events and converts all that have arrived. Returns `None` once the session has
-    /// ended.
-    async fn next_events(&self, watcher: &mut PersistentWatcher) -> Option<WatchEvent<Vec<EntryChange>>> {
+    /// Waits for events and converts all that have arrived. Returns the client's final state once
+    /// it has stopped.
+    async fn next_events(
+        &self,
+        watcher: &mut PersistentWatcher,
+    ) -> Result<WatchEvent<Vec<EntryChange>>, SessionState> {
         let mut changes = Vec::new();
         let mut needs_listing = false;
         let mut event = next_event(watcher).await?;
@@ -270,7 +277,7 @@ impl Observer {
             event = arrived?;
         }
 
-        Some(if needs_listing { WatchEvent::Resync } else { WatchEvent::Changed(changes) })
+        Ok(if needs_listing { WatchEvent::Resync } else { WatchEvent::Changed(changes) })
     }
 
     fn convert(&self, event: &WatchedEvent) -> Effect {
@@ -297,13 +304,17 @@ impl Observer {
     }
 }
 
-/// Returns `None` once the session has ended. The watcher panics if the client's task was dropped.
-async fn next_event(watcher: &mut PersistentWatcher) -> Option<WatchedEvent> {
-    let event = AssertUnwindSafe(watcher.changed()).catch_unwind().await.ok()?;
+/// Returns the client's final state once it has stopped.
+async fn next_event(watcher: &mut PersistentWatcher) -> Result<WatchedEvent, SessionState> {
+    // The watcher panics if the client's task was dropped.
+    let Ok(event) = AssertUnwindSafe(watcher.changed()).catch_unwind().await else {
+        return Err(SessionState::Closed);
+    };
+
     if event.session_state.is_terminated() {
-        return None;
+        return Err(event.session_state);
     }
-    Some(event)
+    Ok(event)
 }
 
 impl ReplicaSource for Observer {

@@ -1,12 +1,14 @@
 //! Stamps, which let a transaction check a register's version.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use futures::FutureExt;
 use leasehold_core::backend::AttemptId;
 use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Stat, StateWatcher};
 
+use crate::connection::Connection;
 use crate::queue::listing::as_unsigned;
 
 /// A session's cache is cleared when it reaches this many stamps.
@@ -33,11 +35,14 @@ impl Stamp {
 }
 
 /// The last known stamps of recently used registers, by path.
-pub(super) struct StampCache(Mutex<(HashMap<String, Stamp>, StateWatcher)>);
+pub(super) struct StampCache {
+    connection: Arc<Connection>,
+    stamps: Mutex<(HashMap<String, Stamp>, StateWatcher)>,
+}
 
 impl StampCache {
-    pub(super) fn new(states: StateWatcher) -> Self {
-        Self(Mutex::new((HashMap::new(), states)))
+    pub(super) fn new(connection: Arc<Connection>) -> Self {
+        Self { stamps: Mutex::new((HashMap::new(), connection.states())), connection }
     }
 
     /// Takes a stamp out of the cache, since it will be useless whether its transaction succeeds or
@@ -61,7 +66,7 @@ impl StampCache {
     }
 
     fn with_stamps<T>(&self, action: impl FnOnce(&mut HashMap<String, Stamp>) -> T) -> T {
-        let (stamps, states) = &mut *self.0.lock();
+        let (stamps, states) = &mut *self.stamps.lock();
 
         // After a reconnect, the server may have been restored from a backup and may reuse data
         // versions. We bypass Tokio's cooperative budget, which could otherwise hide the state
@@ -69,6 +74,12 @@ impl StampCache {
         let new_state = tokio::task::unconstrained(states.changed()).now_or_never();
         if new_state.is_some() {
             stamps.clear();
+        }
+
+        // After a `takeover`, only the new client reports the reconnects.
+        if states.peek_state().is_terminated() {
+            stamps.clear();
+            *states = self.connection.states();
         }
 
         action(stamps)

@@ -11,6 +11,8 @@ mod defaults;
 mod directories;
 mod dns;
 mod dual_stack;
+#[cfg(feature = "sasl")]
+mod enforced_sasl;
 mod entries;
 mod faults;
 mod fixture;

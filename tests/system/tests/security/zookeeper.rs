@@ -270,28 +270,11 @@ async fn lock_survives_a_restart_with_sasl() {
     assert_lock_survives_a_restart(&server, &url).await;
 }
 
-/// zookeeper-client 0.11.2 restores its watches before it has authenticated. If this test fails
-/// after an upgrade, the bug may be fixed, and the docs and error message can stop mentioning it.
 #[tokio::test]
-async fn enforced_sasl_loses_the_lock_on_reconnection_and_says_why() {
+async fn lock_survives_a_restart_with_enforced_sasl() {
     let (server, _jaas) = with_sasl(enforcing("sasl"), None).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
-    let coordinator = connect(&url).await;
-    let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
-
-    // Replies arrive in order, so the client knows about its watch once the read returns.
-    wait_for_watches(&server, 1).await;
-    soon(coordinator.register("r").read()).await.unwrap();
-    server.kill().await;
-    server.restart().await;
-
-    let loss = soon(guard.lost()).await;
-    assert_eq!(loss.cause(), Some(LossCause::LoginRefused), "{loss}");
-    assert!(loss.to_string().contains("a server that enforces SASL"), "{loss}");
-
-    // The coordinator carries on with a new session.
-    let other = soon(coordinator.mutex("b").lock()).await.unwrap();
-    assert!(other.is_held());
+    assert_lock_survives_a_restart(&server, &url).await;
 }
 
 #[tokio::test]
