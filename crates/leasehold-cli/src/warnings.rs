@@ -21,7 +21,7 @@ pub(crate) fn shortened_ttl(status: &Status) -> Option<Finding> {
         "zookeeper" => "maxSessionTimeout (20 ticks by default)",
         _ => "the limit",
     };
-    let remedy = format!("raise {limit} on the servers, or request at most {granted}");
+    let remedy = format!("raise {limit} on all servers, or request at most {granted}");
     Some(Finding::new(Severity::Warning, what, remedy))
 }
 

@@ -1,12 +1,14 @@
 //! `leasehold doctor`, over real servers.
 
+use std::time::Duration;
+
 use leasehold_fixtures::servers::{
     EtcdCluster, EtcdServer, RedisServer, ServerOptions, ZooKeeperCluster, ZooKeeperServer,
 };
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::fixture::{TEST_TIMEOUT, output};
+use crate::fixture::{TEST_TIMEOUT, output, spawn_cli};
 
 /// Returns the findings and the exit status.
 pub(crate) async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
@@ -150,6 +152,33 @@ async fn reports_healthy_zookeeper_and_capped_ttl() {
         let (findings, _) = run_doctor(&format!("{url}?tick=500ms&ttl={ttl}"), &[]).await;
         assert_eq!(count(&findings, "ttl", severity, ""), 1, "{findings:?}");
     }
+}
+
+#[tokio::test]
+async fn warns_about_a_long_zookeeper_tick_and_does_not_advise_hiding_it() {
+    let limits =
+        ServerOptions::default().config_line("minSessionTimeout=-1").config_line("maxSessionTimeout=-1");
+    let server = ZooKeeperServer::start(limits.tick_time(Duration::from_secs(20))).await;
+    let url = format!("zookeeper://{}/doctor?connect_timeout=60s&request_timeout=60s", server.endpoint());
+
+    let (findings, status) = run_doctor(&url, &[]).await;
+
+    assert_eq!(status, Some(0), "{findings:?}");
+    assert_eq!(count(&findings, "setup", "warning", "a tickTime of 20s"), 1, "{findings:?}");
+    let note = findings.iter().find(|finding| finding["check"] == "ttl").unwrap();
+    let remedy = note["remedy"].as_str().unwrap();
+    assert!(!remedy.contains("lower minSessionTimeout") && remedy.contains("tick option"), "{remedy}");
+}
+
+#[tokio::test]
+async fn warns_if_it_cannot_find_out_the_zookeeper_tick() {
+    let server = ZooKeeperServer::start(ServerOptions::default().config_line("maxClientCnxns=1")).await;
+    let url = format!("zookeeper://{}/doctor?connect_timeout=60s&ttl=60s", server.endpoint());
+
+    let mut doctor = spawn_cli(&url, &["doctor"]);
+
+    doctor.expect("warning  cannot find out the servers' tickTime").await;
+    doctor.terminate();
 }
 
 #[tokio::test]

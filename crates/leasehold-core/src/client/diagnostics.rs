@@ -1,7 +1,7 @@
 //! Diagnostic queries to the servers.
 
 use crate::client::coordinator::Coordinator;
-use crate::contract::server_report::ServerReport;
+use crate::contract::server_report::{Finding, ServerReport};
 use crate::error::{Error, ErrorKind};
 
 impl Coordinator {
@@ -24,5 +24,17 @@ impl Coordinator {
         }
 
         self.to_builder().server_reports().await
+    }
+
+    /// Waits until the session has finished checking the setup, and returns its warnings. Returns
+    /// `None` if the session ends first. For `leasehold doctor`.
+    #[doc(hidden)]
+    pub async fn checked_setup_warnings(&self) -> Option<Vec<Finding>> {
+        let live = self.engine().live_session().await.ok()?;
+        let ended = live.liveness().cancellation_token();
+        ended.run_until_cancelled(live.session.wait_setup_checked()).await?;
+
+        let Some(warnings) = live.session.warnings() else { return Some(Vec::new()) };
+        Some(warnings.borrow().clone())
     }
 }

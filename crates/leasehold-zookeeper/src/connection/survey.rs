@@ -104,7 +104,8 @@ impl Survey {
         Some(Finding::new(
             Severity::Warning,
             format!("the servers grant different TTLs ({}), so the shortest applies", grants.join(", ")),
-            "give all servers the same tickTime, minSessionTimeout and maxSessionTimeout",
+            "give all servers the same tickTime, minSessionTimeout (at least 2 ticks) and maxSessionTimeout \
+             (at least 20 ticks)",
         ))
     }
 

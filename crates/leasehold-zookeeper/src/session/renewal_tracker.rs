@@ -161,7 +161,7 @@ impl RenewalTracker {
 fn shortened_error() -> BackendError {
     let kind = BackendErrorKind::InvalidConfig;
     BackendError::new(kind, "a server now grants a shorter TTL")
-        .with_remedy(kind, "give all servers the same maxSessionTimeout")
+        .with_remedy(kind, "give all servers the same maxSessionTimeout, of at least 20 ticks")
 }
 
 #[cfg(test)]

@@ -58,7 +58,10 @@ pub(crate) fn long_tick_warning(tick: Duration, ttl: Duration) -> Option<Finding
             "the servers' session limits suggest a tickTime of {tick:?}, so with a TTL of {ttl:?}, locks \
              may not survive a failover"
         ),
-        format!("set the tick option to the servers' tickTime, or raise the TTL to {:?}", tick * 10),
+        format!(
+            "raise the TTL to {:?}, or if their tickTime is shorter, set the tick option to it",
+            tick * 10
+        ),
     ))
 }
 

@@ -4,6 +4,7 @@ mod failure;
 mod findings;
 mod records;
 mod sessions;
+mod setup;
 mod smoke_test;
 
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use self::failure::{Failure, Step, cause_and_remedy};
 use self::findings::{Findings, rounded};
 use self::records::report_records;
 use self::sessions::Sessions;
+use self::setup::report_setup;
 use self::smoke_test::SmokeTest;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, SOFTWARE};
@@ -115,15 +117,15 @@ async fn run_checks(
     let what = format!("{} at {} opens a session in {took:?}", status.backend, status.endpoint);
     findings.report_ok("reach", &what)?;
 
+    let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
     let servers = servers.as_deref().unwrap_or_default();
     report_capabilities(&coordinator, findings)?;
     report_ttl(&coordinator, findings)?;
     report_ensemble_ttl(&coordinator, servers, findings)?;
     report_election_timeout(&coordinator, servers, sessions, findings).await?;
-    report_setup(&status.warnings, servers, findings)?;
+    report_setup(&coordinator, servers, request_timeout, findings).await?;
     report_records(&coordinator, findings).await?;
 
-    let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
     let smoke_test = SmokeTest::new(coordinator, request_timeout);
     match smoke_test.measure_lock_cycles().await {
         Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
@@ -187,21 +189,6 @@ fn report_clock(server: &ServerReport, findings: &mut Findings) -> Result<(), Cl
     findings.report("clock", &Finding::new(Severity::Note, what, remedy))
 }
 
-/// Reports the session's warnings, except those already covered by a server report.
-fn report_setup(
-    warnings: &[Finding],
-    servers: &[ServerReport],
-    findings: &mut Findings,
-) -> Result<(), CliError> {
-    for warning in warnings {
-        let is_reported = servers.iter().any(|server| server.findings.contains(warning));
-        if !is_reported {
-            findings.report("setup", warning)?;
-        }
-    }
-    Ok(())
-}
-
 fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
     let promises = coordinator.capabilities();
     let remedy =
@@ -238,7 +225,10 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
 
     let what = format!("the service grants a TTL of {granted:?} instead of the requested {requested:?}");
     let remedy = match status.backend {
-        "zookeeper" => "for a faster takeover, lower minSessionTimeout (2 ticks by default) on the servers",
+        "zookeeper" => {
+            "request the granted TTL, or for a faster takeover, lower tickTime on all servers; a \
+             minSessionTimeout below 2 ticks is unsafe unless every client sets the tick option"
+        }
         _ => "request the granted TTL; etcd grants whole seconds, and at least 1.5 election timeouts",
     };
     findings.report("ttl", &Finding::new(Severity::Note, what, remedy))
