@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::connection::ClientSource;
 use crate::connection::endpoint::{HasHeader, RequestFailure, ServerConnection};
 use crate::connection::source::Settings;
-use crate::error::{ErrorClass, Idempotency, backend_error};
+use crate::error::{ErrorClass, Idempotency, NO_SPACE_REMEDY, backend_error};
 use crate::unsupported_server::{self, MIN_RANGE_COMPARISON_VERSION};
 
 const WHAT: &str = "checking the members";
@@ -147,11 +147,8 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     // A missing leader is reported above.
     let errors = status.errors().iter().filter(|error| !error.ends_with("no leader"));
     report.findings.extend(errors.map(|error| {
-        let remedy = if error.contains("NOSPACE") {
-            "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm"
-        } else {
-            "see etcdctl alarm list and etcd's log"
-        };
+        let remedy =
+            if error.contains("NOSPACE") { NO_SPACE_REMEDY } else { "see etcdctl alarm list and etcd's log" };
         Finding::new(Severity::Problem, format!("the member reports: {error}"), remedy)
     }));
 

@@ -18,6 +18,10 @@ use crate::foreign_reply::{self, ForeignReply};
 /// The prefix of nearly all etcd error messages.
 const ETCD_PREFIX: &str = "etcdserver: ";
 
+/// The suggested fix for a full database. A leader renews no sessions while it is defragmented.
+pub(crate) const NO_SPACE_REMEDY: &str = "delete unused keys or raise the quota, run etcdctl compact, \
+    defrag one member at a time (on the leader, run move-leader first), then etcdctl alarm disarm";
+
 /// What a client error implies about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
@@ -208,10 +212,7 @@ pub(crate) fn backend_error(
 
     let explained = match class {
         ErrorClass::NoToken => explained.with_remedy(kind, "specify a user: etcd://USER:PASSWORD@HOST"),
-        ErrorClass::NoSpace => explained.with_remedy(
-            kind,
-            "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm",
-        ),
+        ErrorClass::NoSpace => explained.with_remedy(kind, NO_SPACE_REMEDY),
         ErrorClass::WrongServer => explained.with_remedy(
             kind,
             "check that a majority of the members are running and \

@@ -38,7 +38,9 @@ pub(crate) async fn report(api: &Api) -> ServerReport {
     let foreign = call.list(SELECT_FOREIGN, 1, "").await;
     if foreign.is_ok_and(|listing| !listing.objects.is_empty()) {
         let what = "the permissions on leases also cover other applications' Leases in this namespace";
-        report.findings.push(Finding::new(Severity::Note, what, "prefer a separate namespace for the locks"));
+        let remedy = "prefer a separate namespace, but stop all processes before you move them, because \
+                      locks and completed jobs don't carry over";
+        report.findings.push(Finding::new(Severity::Note, what, remedy));
     }
 
     report

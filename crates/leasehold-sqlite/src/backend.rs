@@ -94,11 +94,14 @@ impl LockBackend for SqliteBackend {
 
         if self.path.parent().is_some_and(location::is_in_memory) {
             let what = "the file system is in memory, so a reboot loses all records";
-            add(Severity::Warning, what, "use a directory on a disk, such as /var/lib");
+            let remedy = "stop all processes, then move the files to a disk, for example under /var/lib";
+            add(Severity::Warning, what, remedy);
         }
         if self.path.parent().is_some_and(location::is_public) {
             let what = "any user can block or damage the locks by placing files next to the database";
-            add(Severity::Warning, what, "use a directory that only trusted users can write to");
+            let remedy =
+                "stop all processes, then move the files to a directory that only trusted users can write to";
+            add(Severity::Warning, what, remedy);
         }
 
         let what = "an SQLite file only coordinates processes on this machine";

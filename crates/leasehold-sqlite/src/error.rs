@@ -26,7 +26,8 @@ const DENIED: &str = "this user must be able to write to the file and its direct
 const FULL: &str = "check the disk's free space and the limit on open files";
 const MISSING: &str = "specify a file in an existing directory, as in sqlite:///ABSOLUTE/PATH?namespace=NAME";
 pub(crate) const DAMAGED: &str = "stop all processes that use the file, delete it along with its -wal \
-                                  and -shm files, and restore a backup if you have one";
+                                  and -shm files, and restore a backup if you have one; jobs that \
+                                  it doesn't record may run again";
 
 impl From<rusqlite::Error> for Failure {
     fn from(error: rusqlite::Error) -> Self {

@@ -82,7 +82,7 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
         }
         BackendErrorKind::Unavailable if error == Error::QuotaExceeded => {
             let message = format!("{what}: a ZooKeeper hard quota has been reached");
-            let remedy = "delete nodes, or raise the quota with setquota";
+            let remedy = "raise the quota with setquota, or delete nodes that no lock or job needs";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
         BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server accepted the request"),

@@ -118,7 +118,8 @@ fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     let cycle: Vec<_> = chain.deadlock.iter().chain([first]).map(lock_name).collect();
     format!(
         "possible deadlock, unchanged for 2s: {}\n\
-         unless the holders and waiters are independent tasks, break it (using the same URL):\n  {remedy}\n",
+         unless the holders and waiters are independent tasks, break it by evicting every holder of \
+         this lock (using the same URL):\n  {remedy}\n",
         cycle.join(" → ")
     )
 }

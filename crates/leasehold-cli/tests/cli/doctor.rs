@@ -221,6 +221,8 @@ async fn diagnoses_redis_without_an_append_only_file() {
     let (findings, status) = run_doctor(&url, &[]).await;
     assert_healthy(&findings, status, "primary");
     assert_eq!(count(&findings, "promises", "note", ""), 2, "{findings:?}");
+    let advises_epoch = |finding: &Value| finding["remedy"].to_string().contains("raise the epoch");
+    assert!(findings.iter().any(advises_epoch), "fencing alone doesn't help with lost tokens");
     assert_eq!(count(&findings, "clock", "ok", "agrees"), 1, "{findings:?}");
     assert_eq!(count(&findings, "server", "warning", "append-only"), 0, "{findings:?}");
 

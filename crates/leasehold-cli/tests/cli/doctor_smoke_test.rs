@@ -159,8 +159,12 @@ async fn reports_which_step_needs_a_disabled_redis_command() {
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_that_etcd_is_out_of_space() {
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=1")).await;
-    assert_fails(&format!("etcd://{}", server.endpoint()), 69, ["reach", "space exceeded", "alarm disarm"])
-        .await;
+    assert_fails(
+        &format!("etcd://{}", server.endpoint()),
+        69,
+        ["reach", "space exceeded", "move-leader first"],
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

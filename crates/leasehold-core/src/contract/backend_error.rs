@@ -101,7 +101,7 @@ const CONNECT_REMEDIES: [(&str, &str); 7] = [
     ("Connection reset by peer", WRONG_PROTOCOL_REMEDY),
 ];
 const NO_TLS_REMEDY: &str = "check whether this port uses TLS and the server accepts more connections; \
-    to connect without TLS, omit the final s from the URL's scheme";
+    to connect without TLS, which exposes any password, omit the final s from the URL's scheme";
 const WRONG_PROTOCOL_REMEDY: &str =
     "check which program is listening on this port; for TLS, append an s to the URL's scheme";
 

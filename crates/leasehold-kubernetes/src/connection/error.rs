@@ -16,6 +16,10 @@ use serde_json::Value;
 
 const PERMISSIONS_REMEDY: &str =
     "check the namespace, and grant get, list, watch, create, patch and delete on leases";
+const TERMINATING_REMEDY: &str =
+    "recreate the namespace once it has been deleted, or stop all processes and move them to another one";
+const NO_SPACE_REMEDY: &str = "compact the cluster's etcd, defragment one member at a time (on the leader, \
+    run etcdctl move-leader first), and clear its alarm";
 
 fn with_remedy(kind: BackendErrorKind, message: impl Into<String>, remedy: &str) -> BackendError {
     BackendError::new(kind, message).with_remedy(kind, remedy)
@@ -132,7 +136,7 @@ impl Refusal {
                 (InvalidConfig, "create the namespace, or correct the URL")
             }
             403 if self.status["details"]["causes"][0]["reason"] == "NamespaceTerminating" => {
-                (InvalidConfig, "use another namespace, or recreate this one once it has been deleted")
+                (InvalidConfig, TERMINATING_REMEDY)
             }
             403 if message.contains("quota: ") => (Unavailable, "raise the ResourceQuota for Leases"),
             400..499 if message.contains("denied") => {
@@ -146,9 +150,7 @@ impl Refusal {
                 (TooLarge, "remove third-party annotations from the Lease")
             }
             429 => (Unavailable, "reduce the load, or give the Leases priority with a FlowSchema"),
-            500 if message.contains("database space exceeded") => {
-                (no_reply_kind(method), "compact and defragment the cluster's etcd, and clear its alarm")
-            }
+            500 if message.contains("database space exceeded") => (no_reply_kind(method), NO_SPACE_REMEDY),
             // A write can still be applied after a 504.
             408 | 499.. => (no_reply_kind(method), ""),
             _ => (InvalidConfig, "check that the address points to an API server"),

@@ -55,7 +55,7 @@ pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a Reg
         (
             BackendErrorKind::Corrupt,
             "is damaged or was not created by leasehold",
-            "undo the edit, or delete the Lease",
+            "undo the edit, or delete the Lease, which can let a completed job run again",
         )
     };
     Err(call.error(kind, &format!("the Lease {} {problem}", lease.name)).with_remedy(kind, remedy))

@@ -41,7 +41,8 @@ pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
 pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
     if let Some(name) = remote_file_system(path)? {
         let cause = format!("the file system ({name}) may be shared with another machine");
-        return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a server-based backend"));
+        let remedy = "use a server-based backend, or a local disk if all processes run on this machine";
+        return Err(Failure::Refused(InvalidConfig, cause, remedy));
     }
 
     accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?;

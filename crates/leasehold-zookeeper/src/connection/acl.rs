@@ -82,7 +82,8 @@ fn hidden_acl_warning(path: &str) -> Finding {
     Finding::new(
         Severity::Warning,
         format!("new nodes cannot inherit the ACL of {path}, which is hidden from this user"),
-        "give this user the admin permission on the node, or list the other users in the share URL option",
+        "give this user the admin permission on the node, or give the other users full access with the \
+         share URL option",
     )
 }
 
@@ -91,7 +92,7 @@ fn hidden_acl_error(path: &str) -> BackendError {
     let message =
         format!("ZooKeeper denied permission to read the ACL of {path}, which new nodes must inherit");
     let remedy = "authenticate, give this client the admin permission on the node, or set the share URL \
-                  option to ip:ADDRESS or everybody";
+                  option to ip:ADDRESS or everybody, which lets those clients release and forge locks";
     BackendError::new(kind, message).with_remedy(kind, remedy)
 }
 

@@ -170,10 +170,10 @@ fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) 
         findings.report("server", &Finding::new(*severity, format!("{endpoint}: {description}"), remedy))?;
     }
 
-    report_clock(server, findings)
+    report_clock(backend, server, findings)
 }
 
-fn report_clock(server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
+fn report_clock(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
     let endpoint = &server.endpoint;
     let (skew, direction) = match server.clock_skew {
         Some(ClockSkew::Ahead(skew)) if skew >= CLOCK_SKEW_THRESHOLD => (skew, "ahead of"),
@@ -185,7 +185,13 @@ fn report_clock(server: &ServerReport, findings: &mut Findings) -> Result<(), Cl
     };
 
     let what = format!("{endpoint}: its clock is {:?} {direction} this machine's", rounded(skew));
-    let remedy = "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines";
+    let remedy = match backend {
+        "postgres" | "redis" => {
+            "synchronise both clocks with NTP, but slew the server's clock, because a forward jump \
+             expires sessions early and can give a lock two holders"
+        }
+        _ => "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines",
+    };
     findings.report("clock", &Finding::new(Severity::Note, what, remedy))
 }
 
@@ -204,6 +210,7 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
         let what = "a failover may lose the newest fencing tokens";
         let remedy = match coordinator.status().borrow().backend {
             "postgres" => "promote only synchronous standbys, and set synchronous_replicas=true",
+            "redis" => "keep the servers' clocks synchronised, or raise the epoch after a failover",
             _ => remedy,
         };
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;

@@ -30,8 +30,8 @@ pub(super) async fn report_records(
 
     for (job, count) in jobs {
         let what = format!("the job {job:?} has about {count} records that never expire");
-        let remedy = "run it with --retention or Once::retention, and delete the records that you no longer \
-                      need with leasehold forget";
+        let remedy = "run it with --retention or Once::retention, and delete old records with leasehold forget; \
+                      an occurrence can run again once its record is gone";
         findings.report("records", &Finding::new(Severity::Warning, what, remedy))?;
     }
     Ok(())
