@@ -8,7 +8,7 @@ use zookeeper_client::Error;
 const LOCAL_SESSION: i32 = -120;
 
 /// The suggested fix for a server that cannot provide our guarantees.
-pub(crate) const UNSUPPORTED_SERVER_REMEDY: &str = "use Apache ZooKeeper 3.6.4 or later";
+pub(crate) const UNSUPPORTED_SERVER_REMEDY: &str = "use Apache ZooKeeper 3.9.7 or later";
 
 /// Classifies a client error.
 ///

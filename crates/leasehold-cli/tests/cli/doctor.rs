@@ -209,7 +209,7 @@ async fn warns_about_an_old_zookeeper_ensemble_and_asks_for_mntr() {
     assert_eq!(status, Some(0), "{findings:?}");
     let warnings = if is_old { 3 } else { 0 };
     assert_eq!(count(&findings, "server", "warning", "two holders"), warnings, "{findings:?}");
-    let names_version = |finding: &&Value| finding["remedy"].to_string().contains("3.9.4 or later");
+    let names_version = |finding: &&Value| finding["remedy"].to_string().contains("3.9.7 or later");
     assert_eq!(findings.iter().filter(names_version).count(), warnings, "{findings:?}");
     assert_eq!(count(&findings, "server", "note", "mntr"), 3, "{findings:?}");
 }

@@ -1,7 +1,7 @@
 //! Reading many nodes with few requests.
 //!
-//! A server holds the whole reply in memory. From version 3.10, it also rejects a request with more
-//! than 1,000 reads or a reply of more than 64 MiB. Both limits can be lowered, so we split a
+//! A server holds the whole reply in memory. From version 3.9.7, it also rejects a request with
+//! more than 1,000 reads or a reply of more than 64 MiB. Both limits can be lowered, so we split a
 //! request that is rejected.
 
 use futures::{StreamExt, TryStreamExt, stream};

@@ -22,5 +22,5 @@ async fn a_server_without_get_ephemerals_is_rejected_with_a_hint() {
     // On a busy machine, a connection can fail earlier.
     let explained = errors.iter().find(|error| error.message().contains("dropped the getEphemerals request"));
     let remedy = explained.and_then(|error| error.remedy());
-    assert_eq!(remedy, Some("use Apache ZooKeeper 3.6.4 or later"), "{errors:?}");
+    assert_eq!(remedy, Some("use Apache ZooKeeper 3.9.7 or later"), "{errors:?}");
 }
