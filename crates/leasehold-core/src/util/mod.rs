@@ -8,6 +8,7 @@ pub mod file_lock;
 pub(crate) mod job;
 pub(crate) mod off_thread;
 pub(crate) mod panic;
+pub(crate) mod placeholder;
 pub(crate) mod poll_hook;
 pub(crate) mod sync;
 pub(crate) mod wait_list;

@@ -2,13 +2,19 @@
 //!
 //! In a malformed URL, the password could be anywhere, so these errors never quote the input.
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::invalid;
 use crate::contract::backend_error::BackendError;
 use crate::util::escape::is_hidden_character;
+use crate::util::placeholder::find_placeholder;
 
 const QUOTES: [char; 11] = ['"', '\'', '`', '‘', '’', '“', '”', '«', '»', '<', '>'];
+
+const BRACKETS: [(char, char); 3] = [('(', ')'), ('[', ']'), ('{', '}')];
+
+/// The options that decide which locks a client sees.
+const SELECTING_OPTIONS: [&str; 6] = ["context", "dbname", "host", "kubeconfig", "namespace", "root"];
 
 /// Returns `true` for whitespace and for the invisible characters that get copied along with text.
 pub(super) fn is_blank(c: char) -> bool {
@@ -38,17 +44,19 @@ pub(super) fn check_address(hosts: &str, path: &str) -> Result<(), BackendError>
         return Err(invalid("the URL has a second scheme; write one scheme, followed by HOST,HOST"));
     }
 
-    for part in [hosts.trim_end_matches(','), path.trim_end_matches('/')] {
+    let path = path.trim_end_matches('/');
+    for part in [hosts.trim_end_matches(','), path] {
         // Otherwise, misplaced options would become part of a name.
         if has_option_after(part, &['&', ';', ',', ' ']) || has_credentials(part) {
             return Err(invalid(
                 "the URL has options in its hosts or its path; put them after a ?, or write = as %3D",
             ));
         }
+        check_expanded("the URL", part)?;
         check_blanks(part)?;
         check_ends(part)?;
     }
-    Ok(())
+    check_final_punctuation("the URL's path", path)
 }
 
 /// Checks an option that is still percent-encoded. `label` identifies it in the error.
@@ -65,6 +73,14 @@ pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), B
             "the URL option {label} seems to contain another option; separate options with &, or \
              write = as %3D"
         )));
+    }
+
+    let subject = format!("the URL option {label}");
+    if SELECTING_OPTIONS.contains(&name) {
+        check_expanded(&subject, value)?;
+    }
+    if matches!(name, "namespace" | "root") {
+        check_final_punctuation(&subject, value)?;
     }
 
     check_blanks(value)?;
@@ -100,6 +116,51 @@ pub(super) fn check_single_path(path: &str) -> Result<(), BackendError> {
 /// other processes may be using the name with the blanks.
 pub(super) fn trailing_blanks(part: &str, blanks: &str) -> BackendError {
     invalid(format!("{part} ends with {}; remove it, or write it as {}", name_of(blanks), encoded(blanks)))
+}
+
+/// Rejects a full stop or a bracket that was copied from the sentence around the URL. `part` is
+/// still percent-encoded, and `subject` identifies it in the error.
+pub(super) fn check_final_punctuation(subject: &str, part: &str) -> Result<(), BackendError> {
+    let Some(last) = part.chars().next_back() else { return Ok(()) };
+
+    // The other half of a pair may be percent-encoded.
+    let decoded = percent_decode_str(part).decode_utf8_lossy();
+    let name = match BRACKETS.into_iter().find(|(open, close)| last == *open || last == *close) {
+        Some((open, close)) if !ends_with_pair(&decoded, open, close) => "an unmatched bracket",
+        None if last == '.' => "a full stop",
+        _ => return Ok(()),
+    };
+
+    let encoded = encoded(&last.to_string());
+    Err(invalid(format!("{subject} ends with {name}; remove it, or write it as {encoded}")))
+}
+
+/// Returns `true` if the last character of `text` closes a bracket that is still open.
+fn ends_with_pair(text: &str, open: char, close: char) -> bool {
+    let Some(before) = text.strip_suffix(close) else { return false };
+
+    let mut depth = 0_usize;
+    for character in before.chars() {
+        if character == open {
+            depth += 1;
+        } else if character == close {
+            depth = depth.saturating_sub(1);
+        }
+    }
+    depth > 0
+}
+
+/// Rejects a placeholder, which would select other locks than the same URL does after a shell has
+/// expanded it.
+fn check_expanded(subject: &str, part: &str) -> Result<(), BackendError> {
+    // On its own, a final backtick is a leftover quote, which `check_ends` reports.
+    let Some(start) = find_placeholder(part.trim_suffix('`')) else { return Ok(()) };
+
+    Err(invalid(format!(
+        "{subject} contains a placeholder that was not expanded; replace it with its value, or \
+         write {start} as {}",
+        encoded(start)
+    )))
 }
 
 fn check_blanks(part: &str) -> Result<(), BackendError> {

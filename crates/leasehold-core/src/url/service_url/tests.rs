@@ -257,6 +257,7 @@ fn error_names_the_cause_of_a_pasting_slip() {
         ("\"kv://a/prod\"", "in quotes"),
         ("‘kv://a/prod’", "in quotes"),
         ("kv://a/prod\"", "a quote"),
+        ("kv://a/prod`", "a quote"),
         ("kv://a?root='/app'", "a quote"),
         ("file:///a.db;", "a semicolon"),
         ("file:///a.db,", "a comma"),
@@ -273,6 +274,82 @@ fn error_names_the_cause_of_a_pasting_slip() {
     ] {
         let error = location(url).unwrap_err().to_string();
         assert!(error.contains(cause), "{url}: {error}");
+    }
+}
+
+#[test]
+fn a_placeholder_is_rejected_in_every_part_that_selects_locks() {
+    let places = [
+        "kv://a/@",
+        "kv://a/team-@/prod?ttl=5s",
+        "kv://@/prod",
+        "kv://a?root=/@/locks",
+        "sql://a/@/prod",
+        "sql://a?dbname=@",
+        "sql://?host=/run/@",
+        "file://@.db",
+        "file:///var/@/a.db",
+        "file:///a.db?namespace=@",
+        "kube://locks?context=@",
+        "kube://locks?kubeconfig=/etc/@",
+    ];
+    let placeholders = [
+        ("$STAGE", "$", "%24"),
+        ("$_stage", "$", "%24"),
+        ("${STAGE}", "$", "%24"),
+        ("$(STAGE)", "$", "%24"),
+        ("`stage`", "`", "%60"),
+        ("{{ .Values.stage }}", "{{", "%7B%7B"),
+    ];
+
+    for (placeholder, start, encoding) in placeholders {
+        for place in places {
+            let url = place.replace('@', placeholder);
+            let error = ServiceUrl::parse(&url).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("write {start} as {encoding}")), "{url}: {error}");
+            assert!(!error.to_lowercase().contains("stage"), "{error}");
+
+            ServiceUrl::parse(&url.replace(start, encoding)).unwrap();
+        }
+
+        let literal = ServiceUrl::parse(&format!("kv://a/{}", placeholder.replace(start, encoding)));
+        assert_eq!(literal.unwrap().namespace().unwrap(), Some(Namespace::parse(placeholder).unwrap()));
+    }
+}
+
+#[test]
+fn punctuation_after_a_name_is_rejected_with_its_encoding() {
+    let places = ["kv://a/@", "kv://a/@?ttl=5s", "kv://a?root=/@", "sql://a/@", "file://@", "file:///@"];
+    let endings = [(".", "%2E"), (")", "%29"), ("]", "%5D"), ("}", "%7D"), ("(", "%28"), ("(eu))", "%29")];
+
+    for place in places.into_iter().chain(["file:///a.db?namespace=@"]) {
+        for (ending, encoding) in endings {
+            let name = format!("prod{ending}");
+            let error = location(&place.replace('@', &name)).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("write it as {encoding}")), "{place}, {name}: {error}");
+
+            let literal = format!("{}{encoding}", &name[..name.len() - 1]);
+            let fully_encoded = location(&place.replace('@', &encoded(&name))).unwrap();
+            assert_eq!(location(&place.replace('@', &literal)).unwrap(), fully_encoded);
+        }
+    }
+}
+
+#[test]
+fn passwords_settings_and_ordinary_names_may_contain_dollars_dots_and_brackets() {
+    for url in [
+        "kv://svc$app:$(a)${b}$c`d`{{e.@a/prod",
+        "kv://a?password=$ecret.&sentinel_password={{a)",
+        "sql://a/shop?options=-csearch_path%3D$user&application_name=$HOST&sslrootcert=a.",
+        "kv://a.example.,[::1]",
+        "kv://a.example./v1.2/{prod}",
+        "kv://a/prod(eu)?root=/app[1]",
+        "kv://a/a)b(c)",
+        "kv://a/us$/$5",
+        "kube://locks?context=admin.",
+        "file://../a.db",
+    ] {
+        ServiceUrl::parse(url).expect(url);
     }
 }
 
