@@ -21,7 +21,7 @@ use futures_util::future::OptionFuture;
 use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
 use leasehold::{Error, Held, Once, OptionalExt};
-use leasehold_core::backend::{Backoff, join_names};
+use leasehold_core::backend::{Backoff, find_placeholder, join_names};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -54,6 +54,9 @@ pub(crate) struct Arguments {
     /// machines. Without an occurrence, the job as a whole runs only once
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
+    /// Accept a name or occurrence that looks like an unexpanded placeholder, such as $(date)
+    #[arg(long)]
+    literal: bool,
     /// How long to remember that the job has completed, after which it can run again. The default
     /// is forever, so set this for a recurring job to stop its records from piling up
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
@@ -81,6 +84,28 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
+    /// Rejects text that a shell was meant to expand. It would be the same on every call, so the
+    /// job would run once and then be skipped forever.
+    fn check_expanded(&self) -> Result<(), CliError> {
+        if self.literal {
+            return Ok(());
+        }
+
+        // Renaming a job reruns it, so a name such as `migrate$v1` has to stay valid.
+        let problem = if has_command_substitution(&self.name) {
+            "the job's name contains a command substitution"
+        } else if self.occurrence.as_deref().and_then(find_placeholder).is_some() {
+            "the occurrence contains a placeholder"
+        } else {
+            return Ok(());
+        };
+
+        Err(CliError::usage(format!(
+            "{problem} that was not expanded, so the job would only ever run once; have a shell \
+             expand it, or pass --literal to use it as it is"
+        )))
+    }
+
     fn report(&self, state: &str) {
         if self.quiet {
             return;
@@ -93,7 +118,16 @@ impl Arguments {
     }
 }
 
+/// Returns `true` if `text` contains `$(…)` or a pair of backticks.
+fn has_command_substitution(text: &str) -> bool {
+    let encloses =
+        |open: &str, close: char| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
+    encloses("$(", ')') || encloses("`", '`')
+}
+
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    arguments.check_expanded()?;
+
     let timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
     let mut signals = Signals::listen()?;
 

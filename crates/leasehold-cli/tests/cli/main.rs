@@ -29,6 +29,7 @@ mod login_burst;
 mod messages;
 mod outage;
 mod partitions;
+mod placeholders;
 mod postgres_doctor;
 mod postgres_url;
 mod redis_py;

@@ -1,0 +1,58 @@
+//! Placeholders that reach the CLI because no shell has expanded them.
+
+use leasehold::config::Namespace;
+
+use crate::cron::database;
+use crate::fixture::check;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unexpanded_occurrence_is_rejected_unless_it_is_literal() {
+    let (_directory, url) = &database();
+
+    for occurrence in ["$(date)", "${DAY}", "eu-$DAY", "`date`", "{{ds}}"] {
+        let job = format!("job --occurrence {occurrence}");
+        let error = check(url, &format!("once {job} --quiet -- printf ran"), 64).await;
+        assert!(error.contains("not expanded") && error.contains("--literal"), "{error}");
+
+        assert_eq!(check(url, &format!("once {job} --literal -- printf ran"), 0).await, "ran");
+        assert!(check(url, &format!("history {job}"), 0).await.contains(occurrence));
+        check(url, &format!("forget {job}"), 0).await;
+    }
+
+    for occurrence in ["{2027-01-30}", "us$", "$5"] {
+        assert_eq!(check(url, &format!("once job --occurrence {occurrence} -- printf ran"), 0).await, "ran");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_name_is_only_rejected_for_a_command_substitution() {
+    let (_directory, url) = &database();
+
+    for name in ["backup-$(date)", "backup-`date`"] {
+        let error = check(url, &format!("once {name} -- printf ran"), 64).await;
+        assert!(error.contains("command substitution"), "{error}");
+
+        assert_eq!(check(url, &format!("once {name} --literal -- printf ran"), 0).await, "ran");
+        check(url, &format!("history {name}"), 0).await;
+        check(url, &format!("forget {name}"), 0).await;
+    }
+
+    for name in ["migrate$v1", "migrate${v1}", "{{migrate}}", "o`clock"] {
+        assert_eq!(check(url, &format!("once {name} -- printf ran"), 0).await, "ran");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unexpanded_namespace_is_rejected_and_its_encoding_reaches_the_records() {
+    let (_directory, url) = &database();
+    let encoded = &format!("{url}?namespace=%24STAGE");
+    let coordinator = leasehold::connect(encoded).await.unwrap();
+    assert_eq!(*coordinator.namespace(), Namespace::parse("$STAGE").unwrap());
+    coordinator.once("job").run(async |_| Ok::<_, ()>(())).await.unwrap().unwrap();
+
+    let error = check(&format!("{url}?namespace=$STAGE"), "once job -- true", 64).await;
+
+    assert!(error.contains("write $ as %24"), "{error}");
+    check(encoded, "history job", 0).await;
+    check(encoded, "forget job", 0).await;
+}
