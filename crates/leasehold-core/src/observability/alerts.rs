@@ -113,9 +113,21 @@ pub enum Alert {
         in_force: String,
     },
     /// The stored state of a [`Schedule`](crate::Schedule) has been lost. The job starts afresh,
-    /// with no record of whether it was paused or had a run due.
+    /// with no record of any run that was due. It only stays paused if the next leader
+    /// [restores the pause](Alert::SchedulePauseRestored).
     #[non_exhaustive]
     ScheduleStateLost {
+        /// The name of the job.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+    },
+    /// This replica has recreated the lost state of a [`Schedule`](crate::Schedule) as paused,
+    /// because that is how it last saw the schedule. A standby only reads the state once a minute,
+    /// so it may have missed a resume. In that case, [resume](crate::admin::Admin::resume) the
+    /// schedule again.
+    #[non_exhaustive]
+    SchedulePauseRestored {
         /// The name of the job.
         name: Arc<str>,
         /// The backend name.
@@ -159,8 +171,13 @@ impl fmt::Display for Alert {
             ),
             Alert::ScheduleStateLost { name, backend } => write!(
                 f,
-                "the stored state of {name:?} on {backend} is gone, including any pause or due run; \
-                 check whether it was deleted or the service restarted without its data"
+                "the stored state of {name:?} on {backend} is gone, including any due run; check \
+                 whether it was deleted or the service restarted without its data"
+            ),
+            Alert::SchedulePauseRestored { name, backend } => write!(
+                f,
+                "restored the pause of {name:?} on {backend}, because this replica last saw the job \
+                 paused; if it should be running, use leasehold schedule resume"
             ),
         }
     }

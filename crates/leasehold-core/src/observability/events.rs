@@ -253,6 +253,10 @@ pub(super) fn schedule_event(reporter: &Reporter, event: ScheduleEvent) {
             warn!(target: TARGET, lock, kind, backend, timetable = own, in_force, "timetable not in force");
         }
         ScheduleEvent::StateLost => warn!(target: TARGET, lock, kind, backend, "schedule state lost"),
+        ScheduleEvent::PauseRestored => {
+            let remedy = "if the job should be running, use leasehold schedule resume";
+            warn!(target: TARGET, lock, kind, backend, remedy, "schedule pause restored");
+        }
     });
 }
 

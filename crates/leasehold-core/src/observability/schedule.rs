@@ -27,6 +27,9 @@ impl Reporter {
                 ("timetable_not_in_force", Alert::TimetableNotInForce { name, backend, own, in_force })
             }
             ScheduleEvent::StateLost => ("schedule_state_lost", Alert::ScheduleStateLost { name, backend }),
+            ScheduleEvent::PauseRestored => {
+                ("schedule_pause_restored", Alert::SchedulePauseRestored { name, backend })
+            }
             _ => return,
         };
 

@@ -47,4 +47,6 @@ pub(crate) enum ScheduleEvent {
         in_force: String,
     },
     StateLost,
+    /// The leader has recreated a lost state as paused.
+    PauseRestored,
 }

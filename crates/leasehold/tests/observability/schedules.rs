@@ -143,5 +143,24 @@ async fn next_leader_warns_about_lost_state_even_if_it_was_on_standby() {
         test_service.service.restart_without_data();
         sleep(5 * MINUTE).await;
         assert_eq!(test_service.trace.events("schedule state lost").len(), 1);
+        assert!(test_service.trace.events("schedule pause restored").is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_replica_that_restores_a_pause_warns_about_it() {
+    let test_service = TestService::new();
+    start_replica(&test_service, hourly()).await;
+    start_replica(&test_service, hourly()).await;
+    let operator = test_service.service.backend().connect().await.unwrap();
+    operator.admin().pause("report").await.unwrap();
+    sleep(2 * MINUTE).await;
+
+    test_service.service.restart_without_data();
+    sleep(5 * MINUTE).await;
+
+    let [warning] = &test_service.trace.events("schedule pause restored")[..] else {
+        panic!("not exactly one warning");
+    };
+    assert!(warning.fields["remedy"].contains("schedule resume"));
 }

@@ -1,4 +1,4 @@
-//! Warnings that a replica raises when it reads the stored state.
+//! What a replica remembers of the stored state, and the warnings it raises when it reads it.
 //!
 //! # Implementation
 //!
@@ -6,7 +6,10 @@
 //!    when that timetable changes, so warnings aren't repeated.
 //! 2. Standbys read the state too, because any replica may be the first to lead after the service
 //!    loses its data. They don't watch it, since every run would then wake every replica.
-//! 3. A dropped read leaves nothing behind.
+//! 3. A replica also remembers whether the schedule was paused, and keeps that after the state has
+//!    disappeared, so that it can recreate the state with its pause. It may have missed a later
+//!    pause or resume, which is why restoring a pause raises a warning.
+//! 4. A dropped read leaves nothing behind.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,15 +32,31 @@ pub(super) struct LastRead {
     reporter: Reporter,
     /// `None` before the first read, and while there is no state.
     timetable: Option<String>,
+    /// `true` if the last state that this replica saw was paused.
+    was_paused: bool,
 }
 
 impl LastRead {
     pub(super) fn new(reporter: Reporter) -> Self {
-        Self { reporter, timetable: None }
+        Self { reporter, timetable: None, was_paused: false }
+    }
+
+    pub(super) fn was_paused(&self) -> bool {
+        self.was_paused
+    }
+
+    /// Remembers only whether `state` is paused. A leader that has yet to store its own timetable
+    /// must not warn about its predecessor's.
+    pub(super) fn update_pause(&mut self, state: &State) {
+        self.was_paused = state.is_paused;
     }
 
     /// Remembers `state`, and warns if it is gone or contains another replica's timetable.
     pub(super) fn update(&mut self, schedule: &Schedule, state: Option<&State>) {
+        if let Some(state) = state {
+            self.update_pause(state);
+        }
+
         let timetable = state.map(|state| state.timetable.clone());
         if timetable == self.timetable {
             return;

@@ -62,6 +62,7 @@ pub(super) enum Report {
     Skipped(SkippedRange),
     /// The error recorded for an earlier leader's attempt.
     RunnerLost(String),
+    PauseRestored,
 }
 
 /// A change that the leader makes to the state at a given time.
@@ -79,6 +80,12 @@ impl<'a> Plan<'a> {
     pub(super) fn new(policy: &'a Policy, entry: AttemptId, stored: Option<State>, now: WallTime) -> Self {
         let first = || State::new(policy.timetable.to_string(), policy.timetable.after(now), now);
         Self { policy, entry, now, state: stored.unwrap_or_else(first), reports: Vec::new() }
+    }
+
+    /// Pauses a new state that replaces a lost, paused one.
+    pub(super) fn restore_pause(&mut self) {
+        self.state.pause();
+        self.reports.push(Report::PauseRestored);
     }
 
     /// Brings the state up to date, and claims an attempt if one is due.

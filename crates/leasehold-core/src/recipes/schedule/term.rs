@@ -286,12 +286,17 @@ impl<'a> Term<'a> {
             }
 
             let state = decode_state(register, OPERATION, stored)?;
-            if state.is_none() {
-                self.last_read.update(self.schedule, None);
+            match &state {
+                Some(state) => self.last_read.update_pause(state),
+                None => self.last_read.update(self.schedule, None),
             }
 
             let may_write = state.is_some() || held.is_some();
+            let has_lost_pause = state.is_none() && self.last_read.was_paused();
             let mut plan = Plan::new(policy, self.held.attempt(), state, WallTime::now(register));
+            if has_lost_pause {
+                plan.restore_pause();
+            }
             change(&mut plan);
 
             let value = plan.state.encode();
@@ -341,6 +346,7 @@ impl<'a> Term<'a> {
                     self.emit(ScheduleEvent::Failed { due: due.into(), attempts });
                 }
                 Report::RunnerLost(error) => report_error(self.schedule.engine(), self.held, error),
+                Report::PauseRestored => self.emit(ScheduleEvent::PauseRestored),
                 Report::Skipped(range) => {
                     self.emit(ScheduleEvent::Skipped { first: range.first.into(), last: range.last.into() });
                     if let Some(hook) = &self.schedule.on_skip {

@@ -4,6 +4,7 @@
 //! feature and are tested in the `leasehold` and core crates.
 
 mod changes;
+mod data_loss;
 mod fixture;
 mod listing;
 mod races;
