@@ -156,7 +156,8 @@ impl Job {
         let terminal = Terminal::open_controlling();
 
         let deadlines = DeadlineSender::new(session).map_err(cannot_start)?;
-        let mut link = Link::spawn(command, environment, record, deadlines).map_err(cannot_start)?;
+        let mut link =
+            Link::spawn(command, environment, policy.input, record, deadlines).map_err(cannot_start)?;
 
         let mut early_reports = Vec::new();
         let (first, group, witness, root) = loop {

@@ -1,4 +1,4 @@
-//! The options that control when a job is terminated.
+//! The options that control how a job is run and when it is terminated.
 
 use std::time::Duration;
 
@@ -45,7 +45,16 @@ pub(crate) struct Limits {
     pub(super) grace: Duration,
 }
 
-/// The rules for terminating a job: the user's options, plus those that the subcommand adds.
+/// Where a job's standard input comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum JobInput {
+    /// This process's own input.
+    Inherited,
+    /// `/dev/null`.
+    Empty,
+}
+
+/// The rules for running a job: the user's options, plus those that the subcommand adds.
 #[derive(Clone, Copy)]
 pub(crate) struct JobPolicy<'a> {
     pub(crate) limits: &'a Limits,
@@ -55,12 +64,20 @@ pub(crate) struct JobPolicy<'a> {
     pub(crate) is_retried: bool,
     /// How long the first SIGTERM is held back so that the command can finish.
     pub(crate) finish_time: Duration,
+    pub(crate) input: JobInput,
 }
 
 impl<'a> JobPolicy<'a> {
-    /// Returns the policy for a job that is neither retried nor given time to finish.
+    /// Returns the policy for a job that inherits its input, and is neither retried nor given time
+    /// to finish.
     pub(crate) fn new(limits: &'a Limits) -> Self {
-        Self { limits, max_hold_option: "--max-hold", is_retried: false, finish_time: Duration::ZERO }
+        Self {
+            limits,
+            max_hold_option: "--max-hold",
+            is_retried: false,
+            finish_time: Duration::ZERO,
+            input: JobInput::Inherited,
+        }
     }
 
     /// Returns `true` if the job must not run without the lock.

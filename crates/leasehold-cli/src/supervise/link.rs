@@ -14,6 +14,7 @@
 //!    priority over reports.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, PipeWriter, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
@@ -36,6 +37,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::deadline::DeadlineSender;
 use super::launch::own_command;
+use super::limits::JobInput;
 use super::procfs::ProcId;
 
 /// Internal argument that starts this program as the watchdog of a command.
@@ -186,6 +188,7 @@ impl Link {
     pub(super) fn spawn(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
+        input: JobInput,
         record: Option<&Path>,
         deadlines: DeadlineSender,
     ) -> io::Result<Self> {
@@ -206,7 +209,10 @@ impl Link {
         // Closes our copy of the watchdog's end.
         drop(watchdog);
 
-        let stdin = io::stdin().as_fd().try_clone_to_owned()?;
+        let stdin = match input {
+            JobInput::Inherited => io::stdin().as_fd().try_clone_to_owned()?,
+            JobInput::Empty => File::open("/dev/null")?.into(),
+        };
         let spec = JobSpec {
             command: command.to_vec(),
             stdin,

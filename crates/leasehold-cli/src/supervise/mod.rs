@@ -38,7 +38,7 @@ mod witness;
 
 pub(crate) use hold::Hold;
 pub(crate) use launch::{LAUNCH_ARG, find_executable, launch};
-pub(crate) use limits::{JobPolicy, Limits};
+pub(crate) use limits::{JobInput, JobPolicy, Limits};
 pub(crate) use link::WATCHDOG_ARG;
 pub(crate) use signals::{Signals, exit_by_signal};
 pub(crate) use supervisor::{Outcome, run, supervise};

@@ -5,10 +5,11 @@ use std::time::Duration;
 use leasehold_fixtures::process::Worker;
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::{
-    TEST_TIMEOUT, check, is_running, output, spawn_cli, text, wait_for_exit_code, wait_until_exited,
+    BINARY, TEST_TIMEOUT, check, is_running, output, spawn_cli, text, wait_for_exit_code, wait_until_exited,
 };
 
 /// Never due during a test, so only `run-now` starts a run.
@@ -34,9 +35,20 @@ pub(crate) async fn wait_for_job(url: &str, condition: impl Fn(&Value) -> bool) 
     timeout(TEST_TIMEOUT, polling).await.expect("the listing shows the change")
 }
 
+/// Like [`spawn_cli`], but lets the shell script in the last argument read what the test sends. A
+/// job's own input is empty, so the lines reach it through another descriptor.
+pub(crate) fn spawn_with_job_input(url: &str, arguments: &[&str]) -> Worker {
+    let (script, arguments) = arguments.split_last().unwrap();
+
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"exec "$0" "$@" 2>&1 3<&0"#, BINARY]).args(arguments);
+    command.arg(format!("exec <&3; {script}")).env("LEASEHOLD_URL", url);
+    Worker::spawn(command)
+}
+
 pub(crate) fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
     let words = ["cron", "job"].into_iter().chain(options.split(' ')).chain(["--", "sh", "-c", script]);
-    spawn_cli(url, &words.collect::<Vec<_>>())
+    spawn_with_job_input(url, &words.collect::<Vec<_>>())
 }
 
 /// Starts the replica of this position in the queue.
@@ -98,6 +110,18 @@ async fn each_run_receives_its_due_time_in_the_environment() {
     assert!(check(url, "schedule ls", 2).await.contains("overdue"));
     check(url, "schedule pause job", 0).await;
     assert!(check(url, "schedule ls", 0).await.contains("paused"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_reads_an_empty_input_while_that_of_the_replica_stays_open() {
+    let (_directory, url) = &database();
+    let mut replica =
+        spawn_cli(url, &["cron", "job", "--every", "1s", "--", "sh", "-c", "echo read $(wc -c)"]);
+
+    replica.send("not for the job").await;
+
+    assert_eq!(replica.expect("read ").await, "0");
+    stop(replica).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

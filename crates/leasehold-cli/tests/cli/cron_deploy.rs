@@ -7,8 +7,8 @@ use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cron::{database, start_replica, stop, wait_for_job};
-use crate::fixture::{check, spawn_cli, wait_for_exit_code, wait_until_exited};
+use crate::cron::{database, spawn_with_job_input, start_replica, stop, wait_for_job};
+use crate::fixture::{check, wait_for_exit_code, wait_until_exited};
 use crate::job::{children, send, wait_until};
 
 const UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron.service");
@@ -179,7 +179,7 @@ async fn start_template_unit(url: &str, options: &str, command: &str) -> Worker 
         }
     }
 
-    let replica = spawn_cli(url, &arguments);
+    let replica = spawn_with_job_input(url, &arguments);
     wait_for_job(url, |job| job["replicas"] == 1).await;
     replica
 }
