@@ -69,7 +69,7 @@ fn remarks(job: &ScheduleInfo) -> Vec<String> {
         remarks.push(format!("attempt {attempt} for {due} failed on {host}: {error}"));
     }
 
-    remarks.extend(job.last_skip.map(skip_to_text));
+    remarks.extend(job.last_skip.map(|skipped| skip_to_text(skipped, format_timestamp)));
     for ReplicaTimetable { host, timetable, .. } in &job.other_timetables {
         remarks.push(format!("the timetable {timetable:?} of the replica on {host} is not in force"));
     }
@@ -114,8 +114,18 @@ pub(crate) fn to_json(job: &ScheduleInfo) -> Value {
     })
 }
 
-pub(crate) fn skip_to_text(Skipped { first, last, .. }: Skipped) -> String {
-    format!("skipped the due times from {} to {}", format_timestamp(first), format_timestamp(last))
+pub(crate) fn skip_to_text(skipped: Skipped, format_time: impl Fn(SystemTime) -> String) -> String {
+    let first = format_time(skipped.first);
+    let last = format_time(skipped.last);
+
+    if skipped.first == skipped.last {
+        format!("skipped the due time {first}")
+    } else if first == last {
+        // The times differ by less than the format shows.
+        format!("skipped the due times around {first}")
+    } else {
+        format!("skipped the due times from {first} to {last}")
+    }
 }
 
 pub(crate) fn skip_to_json(Skipped { first, last, .. }: Skipped) -> Value {

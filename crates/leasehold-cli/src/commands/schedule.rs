@@ -127,7 +127,7 @@ async fn resume_skipping(admin: &Admin, Target { name, format }: &Target) -> Cli
         output::json(&json!({ "name": name, "result": "resumed", "skipped": skipped }))?;
     } else {
         let skipped = match skipped {
-            Some(skipped) => schedule_listing::skip_to_text(skipped),
+            Some(skipped) => schedule_listing::skip_to_text(skipped, output::format_timestamp),
             None => "no run was waiting".to_owned(),
         };
         output::line(&format!("resumed {name:?}; {skipped}"))?;

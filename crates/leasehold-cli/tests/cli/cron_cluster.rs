@@ -131,7 +131,10 @@ fn assert_no_overlap(runs: &[Line]) {
 /// fault.
 fn assert_accounted_for(runs: &[Line], notes: &str, faults: usize) {
     let parse_range = |note: &str| {
-        let (first, last) = note.split_once("skipped the due times from ")?.1.split_once(" to ")?;
+        let (first, last) = match note.split_once("skipped the due time ") {
+            Some((_, only)) => (only, only),
+            None => note.split_once("skipped the due times from ")?.1.split_once(" to ")?,
+        };
         Some(parse_rfc3339(first).unwrap()..=parse_rfc3339(last).unwrap())
     };
     let skips: Vec<_> = notes.lines().filter_map(parse_range).collect();

@@ -68,7 +68,19 @@ async fn resume_with_skip_reports_the_dropped_run() {
 
     let job = wait_for_job(url, |job| job["state"] == "waiting").await;
     assert_eq!(result, json!({ "name": "job", "result": "resumed", "skipped": job["last_skip"] }));
-    assert!(check(url, "schedule ls", 0).await.contains("skipped the due times"));
+    let listing = check(url, "schedule ls", 0).await;
+    assert!(listing.contains("skipped the due time 2") && !listing.contains(" to "), "{listing}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_skipped_due_times_are_logged_as_a_range() {
+    let (_directory, url) = &database();
+    let mut replica = spawn_replica(url, "--every 100ms --quiet", "sleep 1");
+
+    let range = replica.expect("leasehold: \"job\": skipped the due times from ").await;
+
+    let (first, last) = range.split_once(" to ").unwrap();
+    assert_ne!(first, last);
 }
 
 #[tokio::test(flavor = "multi_thread")]
