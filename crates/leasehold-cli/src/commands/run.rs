@@ -10,11 +10,12 @@ use leasehold::config::parse_duration;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::mixed_kinds;
 use crate::lock::request::LockRequest;
 use crate::lock::service::Service;
 use crate::lock::target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
-use crate::supervise::{self, Limits, Signals};
+use crate::supervise::{self, Hold, Limits, Signals};
 
 /// Run a command under a lock
 ///
@@ -58,8 +59,9 @@ pub(crate) struct Arguments {
     /// or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Acquire the read/write lock NAME as a reader, sharing it with other readers. This lock is
-    /// independent of the plain lock with the same name
+    /// Acquire the read/write lock NAME as a reader, sharing it with other readers. Give its
+    /// writers --exclusive, because leasehold exits with 75 rather than hold a name as both a plain
+    /// and a read/write lock
     #[arg(long, conflicts_with_all = ["exclusive", "permits"])]
     shared: bool,
     /// Acquire the read/write lock NAME as a writer
@@ -131,8 +133,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     };
 
     let Arguments { quiet, command, limits, .. } = arguments;
-    let waited =
-        acquire_with_progress(&service, lock_target, &request, acquire_timeout, quiet, &mut signals).await;
+    let waited = acquire(&service, lock_target, &request, acquire_timeout, quiet, &mut signals).await;
     let outcome = match waited {
         Ok(WaitOutcome::Acquired(guard)) => {
             supervise::run(lock_target.name_or_path(), guard, &command, &limits, min_hold, &mut signals).await
@@ -143,4 +144,29 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
 
     service.shutdown().await;
     outcome
+}
+
+/// Waits for the lock, but gives it back if the name is also held as [another kind](mixed_kinds).
+async fn acquire(
+    service: &Service,
+    lock_target: &LockTarget,
+    request: &LockRequest,
+    acquire_timeout: AcquireTimeout,
+    quiet: bool,
+    signals: &mut Signals,
+) -> Result<WaitOutcome, CliError> {
+    let waited =
+        acquire_with_progress(service, lock_target, request, acquire_timeout, quiet, signals).await?;
+    let WaitOutcome::Acquired(guard) = waited else { return Ok(waited) };
+
+    let checked = tokio::select! {
+        checked = mixed_kinds::check(service, lock_target, request) => checked,
+        signal = signals.next_terminating(|| ()) => return Ok(WaitOutcome::Signalled(signal)),
+    };
+    if let Err(error) = checked {
+        // If this fails, the lock goes with the session.
+        let _ = guard.release().await;
+        return Err(error);
+    }
+    Ok(WaitOutcome::Acquired(guard))
 }

@@ -4,6 +4,7 @@
 //! then turned into a [`request`]. The [`acquire_timeout`] covers both connecting and acquiring.
 
 pub(crate) mod acquire_timeout;
+pub(crate) mod mixed_kinds;
 pub(crate) mod request;
 pub(crate) mod service;
 #[cfg(feature = "redis")]

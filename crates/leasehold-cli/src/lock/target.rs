@@ -64,6 +64,11 @@ fn layout_parser() -> impl TypedValueParser<Value = Layout> {
 }
 
 impl LockTarget {
+    /// Returns `None` if the target is a path.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
     pub(crate) fn name_or_path(&self) -> &str {
         // clap requires either the path or the name.
         self.path.as_deref().or(self.name.as_deref()).unwrap_or_default()

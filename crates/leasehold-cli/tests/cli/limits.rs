@@ -132,8 +132,6 @@ async fn readers_share_the_lock_and_writers_are_exclusive() {
     let who = json_output(url, &["who", "table", "--recipe", "rw-lock", "--json"]).await;
     let modes: Vec<&Value> = who["queue"].as_array().unwrap().iter().map(|entry| &entry["mode"]).collect();
     assert_eq!(modes, ["shared", "shared"], "{who}");
-    // The mutex of the same name is a separate lock.
-    assert_eq!(status(url, &["run", "table", "--no-wait", "--", "true"]).await, Some(0));
     one.kill().await;
     two.terminate();
     wait_for_exit_code(&mut two).await;

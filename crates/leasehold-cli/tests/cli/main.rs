@@ -27,6 +27,7 @@ mod kubernetes;
 mod limits;
 mod login_burst;
 mod messages;
+mod mixed_kinds;
 mod outage;
 mod partitions;
 mod placeholders;

@@ -15,7 +15,7 @@ use crate::contract::queue::Entry;
 use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::ValueFormat;
 use crate::util::escape::escape_text;
-use crate::util::job::job_ids;
+use crate::util::job::{are_ids_of_ancestor, job_ids};
 
 /// Identifies a queue entry, which represents one attempt to acquire a lock.
 ///
@@ -162,6 +162,12 @@ impl ContenderInfo {
     /// host name and process id, as can happen when a container restarts.
     pub fn is_of_this_process(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.job == job_ids())
+    }
+
+    /// Returns `true` if the entry belongs to a `leasehold` command that started this process.
+    #[doc(hidden)]
+    pub fn is_of_enclosing_command(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| are_ids_of_ancestor(&details.job))
     }
 
     /// Returns `true` if the contender is a holder.

@@ -30,6 +30,15 @@ pub fn job_ids() -> Arc<str> {
     IDS.clone()
 }
 
+/// Returns `true` if `ids` are the [`job_ids`] of one of this process's ancestors.
+pub(crate) fn are_ids_of_ancestor(ids: &str) -> bool {
+    let own_ids = job_ids();
+    let mut inherited = own_ids.rsplit('.').skip(1);
+
+    let creator = ids.rsplit('.').next();
+    inherited.any(|id| Some(id) == creator)
+}
+
 fn append(inherited: &str, own: &str) -> String {
     let is_valid = |id: &&str| id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let ids: Vec<_> = inherited.split('.').filter(is_valid).chain([own]).collect();
