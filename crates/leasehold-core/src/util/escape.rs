@@ -22,6 +22,15 @@ pub fn escape_text(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
+/// Puts a name or other user text in double quotes for a message.
+///
+/// Only quotes, backslashes and [hidden characters](is_hidden_character) are escaped. Use this
+/// instead of `{:?}`, which also escapes the combining marks and joiners that many scripts need.
+pub fn quoted(text: &str) -> String {
+    let text = text.replace('\\', r"\\").replace('"', r#"\""#);
+    format!("\"{}\"", escape_text(&text))
+}
+
 /// Returns `true` if `character` can control a terminal, break or reorder a line, or make different
 /// names look the same. The zero-width joiners are not included, because some scripts need them.
 pub fn is_hidden_character(character: char) -> bool {
@@ -45,6 +54,15 @@ mod tests {
 
         assert_eq!(escaped, r"a\n\t\u{0}\u{1b}[2J\u{7f}\u{9b}\u{61c}\u{202e}\u{2069}\u{2028}\u{feff}");
         assert_eq!(escape_text(&escaped), escaped);
+    }
+
+    #[test]
+    fn quoting_keeps_marks_and_joiners_but_escapes_quotes_and_hidden_characters() {
+        for text in ["रिपोर्ट", "รายงานประจำวัน", "cafe\u{301}", "می\u{200c}رود", "it's"]
+        {
+            assert_eq!(quoted(text), format!("\"{text}\""));
+        }
+        assert_eq!(quoted("a\"b\\n\n\u{202e}"), r#""a\"b\\n\n\u{202e}""#);
     }
 
     #[test]
