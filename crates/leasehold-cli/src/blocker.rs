@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::Coordinator;
 use leasehold::admin::{Admin, ContenderInfo, Recipe};
 use leasehold::observability::{SessionState, StatusReceiver};
+use leasehold_core::backend::quoted;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::contender::describe;
@@ -46,7 +47,7 @@ impl Blocker {
 
             let waited = format_duration(begun.elapsed());
             let holders = self.read().await;
-            note(&format!("still waiting for {:?} after {waited}{holders}", self.name));
+            note(&format!("still waiting for {} after {waited}{holders}", quoted(&self.name)));
         }
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use leasehold::{Error, ErrorKind};
+use leasehold_core::backend::quoted;
 use rustix::process::Signal;
 
 use crate::misplaced_secret::MIN_KEY_CHARS;
@@ -150,8 +151,8 @@ impl From<Error> for CliError {
             Some(name) if error.kind() == ErrorKind::InvalidName && name.len() >= MIN_KEY_CHARS => {
                 error.detail().to_owned()
             }
-            Some(name) if !error.detail().contains(&format!("{name:?}")) => {
-                format!("{name:?}: {}", error.detail())
+            Some(name) if !error.detail().contains(&quoted(name)) => {
+                format!("{}: {}", quoted(name), error.detail())
             }
             _ => error.detail().to_owned(),
         };

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use leasehold::once::{Occurrence, OccurrenceState};
 use leasehold::{Coordinator, Once};
+use leasehold_core::backend::quoted;
 use serde_json::{Value, json};
 
 use crate::output::{self, format_duration, format_timestamp, json_text};
@@ -23,8 +24,8 @@ pub(crate) fn select(coordinator: &Coordinator, name: &str, occurrence: Option<&
 /// Names the job or its occurrence in a message.
 pub(crate) fn subject(name: &str, occurrence: Option<&str>) -> String {
     match occurrence {
-        Some(occurrence) => format!("occurrence {occurrence:?} of {name:?}"),
-        None => format!("{name:?}"),
+        Some(occurrence) => format!("occurrence {} of {}", quoted(occurrence), quoted(name)),
+        None => quoted(name),
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use leasehold::admin::ContenderInfo;
+use leasehold_core::backend::quoted;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -108,7 +109,7 @@ async fn show_progress<T>(
 fn progress_text(name: &str, contenders: &[ContenderInfo]) -> String {
     let is_our_wait = |contender: &ContenderInfo| contender.is_of_this_process() && !contender.holds();
 
-    let mut text = format!("waiting for {name:?}");
+    let mut text = format!("waiting for {}", quoted(name));
     if let Some(index) = contenders.iter().position(is_our_wait) {
         text += &format!(", place {} of {}", index + 1, contenders.len());
     }

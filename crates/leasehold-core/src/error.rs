@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossReason};
-use crate::util::escape::escape_text;
+use crate::util::escape::{escape_text, quoted};
 
 /// The error type returned by the closure that you run as a [leader](crate::Election::lead) or in a
 /// [partition](crate::group::Partition::run).
@@ -203,7 +203,7 @@ impl Error {
 
     /// Prefixes the detail with the label of the failed member lock.
     pub(crate) fn with_member(mut self, label: &str) -> Self {
-        self.detail = format!("member {:?}: {}", TruncatedName(label), self.detail);
+        self.detail = format!("member {}: {}", TruncatedName(label), self.detail);
         self
     }
 
@@ -295,7 +295,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.operation)?;
         if let Some(name) = &self.name {
-            write!(f, " {:?}", TruncatedName(name))?;
+            write!(f, " {}", TruncatedName(name))?;
         }
         if let Some(backend) = self.backend {
             write!(f, " on {backend}")?;
@@ -382,16 +382,16 @@ impl<T> OptionalExt<T> for Result<T, Error> {
     }
 }
 
-/// A name, truncated for error messages.
+/// A name, quoted and truncated for error messages.
 struct TruncatedName<'a>(&'a str);
 
-impl fmt::Debug for TruncatedName<'_> {
+impl fmt::Display for TruncatedName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MAX_CHARS: usize = 80;
 
         match self.0.char_indices().nth(MAX_CHARS) {
-            Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
-            None => fmt::Debug::fmt(self.0, f),
+            Some((end, _)) => write!(f, "{}…", quoted(&self.0[..end])),
+            None => f.write_str(&quoted(self.0)),
         }
     }
 }

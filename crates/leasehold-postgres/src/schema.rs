@@ -46,7 +46,7 @@
 //!    leasehold would then refuse to use the schema as a superuser. To prevent this, the statement
 //!    revokes those privileges, but only on the objects it has just created.
 
-use leasehold_core::backend::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, quoted};
 
 /// An SQL file, and the table whose existence shows that the file has been applied.
 struct SchemaPart {
@@ -160,7 +160,8 @@ END $schema$;
 fn grant(role: &str, privileges: &[&str]) -> Result<String, BackendError> {
     if role.is_empty() || role.len() > MAX_ROLE_BYTES || role.contains(char::is_control) {
         let message = format!(
-            "{role:?} is not a valid role; use 1 to {MAX_ROLE_BYTES} bytes without control characters"
+            "{} is not a valid role; use 1 to {MAX_ROLE_BYTES} bytes without control characters",
+            quoted(role)
         );
         return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     }

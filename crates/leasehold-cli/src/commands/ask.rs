@@ -1,6 +1,7 @@
 //! `leasehold ask`.
 
 use clap::Args;
+use leasehold_core::backend::quoted;
 use serde_json::json;
 
 use crate::commands::force_release::requester_name;
@@ -56,9 +57,9 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {
         let text = match asked {
-            0 => format!("{name:?} has no holder"),
-            1 => format!("{name:?}: its holder was asked to release it"),
-            _ => format!("{name:?}: its {asked} holders were asked to release it"),
+            0 => format!("{} has no holder", quoted(name)),
+            1 => format!("{}: its holder was asked to release it", quoted(name)),
+            _ => format!("{}: its {asked} holders were asked to release it", quoted(name)),
         };
         output::line(&text)?;
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use futures_util::FutureExt;
 use futures_util::future::FusedFuture;
 use leasehold::config::parse_duration;
+use leasehold_core::backend::quoted;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -116,7 +117,8 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         |json: Value, text: String| line_in_background(if format.json { json_text(&json) } else { text });
     let event = |event: &str| json!({ "event": event, "name": name, "token": token });
 
-    let mut leading = pin!(print(event("leading"), format!("leading {name:?} with token {token}")).fuse());
+    let mut leading =
+        pin!(print(event("leading"), format!("leading {} with token {token}", quoted(name))).fuse());
     let loss = loop {
         tokio::select! {
             biased;
@@ -134,12 +136,12 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         Some(reason) => {
             let mut lost = event("lost");
             lost["reason"] = reason.to_string().into();
-            let error = CliError::new(LOST, format!("the leadership of {name:?} was lost: {reason}"));
-            (print(lost, format!("lost {name:?}: {reason}")), Err(error))
+            let error = CliError::new(LOST, format!("the leadership of {} was lost: {reason}", quoted(name)));
+            (print(lost, format!("lost {}: {reason}", quoted(name))), Err(error))
         }
         None => {
             leadership.release().await?;
-            (print(event("released"), format!("released {name:?}")), Ok(Exit::SUCCESS))
+            (print(event("released"), format!("released {}", quoted(name))), Ok(Exit::SUCCESS))
         }
     };
 

@@ -7,6 +7,7 @@ use clap::Args;
 use leasehold::Coordinator;
 use leasehold::admin::Released;
 use leasehold::config::{HolderInfo, parse_duration};
+use leasehold_core::backend::quoted;
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};
@@ -93,7 +94,7 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
     };
 
     if !arguments.yes {
-        let shown = format!("{:?} is held by {}\n", lock.key(), summary(&holder));
+        let shown = format!("{} is held by {}\n", quoted(lock.key()), summary(&holder));
         let is_confirmed = prompt_for_confirmation(&shown)?;
         if !is_confirmed {
             output::note("nothing was released");
@@ -123,7 +124,7 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
     if format.json {
         output::json(&json!({ "name": name, "released": word }))?;
     } else {
-        output::line(&format!("{name:?}: {text}"))?;
+        output::line(&format!("{}: {text}", quoted(name)))?;
     }
     Ok(Exit::SUCCESS)
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use leasehold::config::parse_duration;
 use leasehold::once::{Occurrence, OccurrenceState};
+use leasehold_core::backend::quoted;
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliResult, Exit, NO_RECORD, NOT_OBTAINED, SOFTWARE};
@@ -64,7 +65,10 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if format.json {
         output::write(&occurrence::json_lines(name, &history))?;
     } else if schedule.is_some() {
-        output::line(&format!("{name:?} is a schedule, which keeps no history; see leasehold schedule ls"))?;
+        output::line(&format!(
+            "{} is a schedule, which keeps no history; see leasehold schedule ls",
+            quoted(name)
+        ))?;
     } else if is_empty {
         let period = within.map(|within| format!(" within {}", format_duration(within))).unwrap_or_default();
         let subject = subject(name, occurrence.as_deref());

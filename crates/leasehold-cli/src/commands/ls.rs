@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use leasehold::admin::{Admin, ContenderInfo, QueueInfo};
 use leasehold::{Coordinator, FencingToken};
-use leasehold_core::backend::Backoff;
+use leasehold_core::backend::{Backoff, quoted};
 use tokio::time::sleep;
 
 use super::watch::print_update;
@@ -87,8 +87,9 @@ impl Fingerprint {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if let Some(layout) = &arguments.layout {
         return Err(CliError::usage(format!(
-            "the locks of {layout:?} cannot be listed, as nothing marks them; query a single lock: leasehold who --path \
-             PATH --layout {layout}"
+            "the locks of {} cannot be listed, as nothing marks them; query a single lock: leasehold who --path \
+             PATH --layout {layout}",
+            quoted(layout)
         )));
     }
 
@@ -139,7 +140,7 @@ fn note_empty(coordinator: &Coordinator, arguments: &Arguments) {
     let Arguments { prefix, recipe, no_stored, watch, .. } = arguments;
     let is_filtered = !prefix.is_empty() || recipe.is_some() || *no_stored || *watch;
     let outcome = if is_filtered { "nothing matches" } else { "nothing to list" };
-    output::note(&format!("{outcome} in the namespace {:?}", coordinator.namespace().as_str()));
+    output::note(&format!("{outcome} in the namespace {}", quoted(coordinator.namespace().as_str())));
 }
 
 /// Polls, because the backends cannot watch a whole namespace.
@@ -203,7 +204,8 @@ async fn read_queues(
         for QueueInfo { name, contenders, .. } in
             denials.skip(format!("the {} names", kind.cli_name()), listed)?
         {
-            let contenders = denials.skip(format!("the {} {name:?}", kind.cli_name()), contenders)?;
+            let contenders =
+                denials.skip(format!("the {} {}", kind.cli_name(), quoted(&name)), contenders)?;
             queues.push(Queue { kind, name, contenders });
         }
     }

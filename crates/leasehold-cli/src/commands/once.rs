@@ -21,7 +21,7 @@ use futures_util::future::OptionFuture;
 use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
 use leasehold::{Error, Held, Once, OptionalExt};
-use leasehold_core::backend::{Backoff, find_placeholder, join_names};
+use leasehold_core::backend::{Backoff, find_placeholder, join_names, quoted};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -112,8 +112,10 @@ impl Arguments {
         }
 
         match &self.occurrence {
-            Some(occurrence) => note(&format!("occurrence {occurrence:?} of {:?} {state}", self.name)),
-            None => note(&format!("{:?} {state}", self.name)),
+            Some(occurrence) => {
+                note(&format!("occurrence {} of {} {state}", quoted(occurrence), quoted(&self.name)))
+            }
+            None => note(&format!("{} {state}", quoted(&self.name))),
         }
     }
 }

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use leasehold::admin::Admin;
 use leasehold::{Error, ErrorKind};
+use leasehold_core::backend::quoted;
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};
@@ -130,7 +131,7 @@ async fn resume_skipping(admin: &Admin, Target { name, format }: &Target) -> Cli
             Some(skipped) => schedule_listing::skip_to_text(skipped, output::format_timestamp),
             None => "no run was waiting".to_owned(),
         };
-        output::line(&format!("resumed {name:?}; {skipped}"))?;
+        output::line(&format!("resumed {}; {skipped}", quoted(name)))?;
     }
     Ok(Exit::SUCCESS)
 }
@@ -168,12 +169,15 @@ impl Target {
         if self.format.json {
             output::json(&json!({ "name": name, "result": result }))?;
         } else {
-            output::line(&format!("{result} {name:?}"))?;
+            output::line(&format!("{result} {}", quoted(name)))?;
         }
         Ok(Exit::SUCCESS)
     }
 }
 
 fn no_schedule(name: &str) -> CliError {
-    CliError::new(NO_SCHEDULE, format!("there is no schedule {name:?}; leasehold schedule ls lists them all"))
+    CliError::new(
+        NO_SCHEDULE,
+        format!("there is no schedule {}; leasehold schedule ls lists them all", quoted(name)),
+    )
 }

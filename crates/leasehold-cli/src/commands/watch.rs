@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use futures_util::future::{join_all, select_all};
 use leasehold::admin::ContenderInfo;
+use leasehold_core::backend::quoted;
 use rustix::termios::{Winsize, tcgetwinsize};
 use tokio::time::sleep;
 
@@ -110,11 +111,11 @@ fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue)
 
     let now = format_timestamp(SystemTime::now());
     if !contenders.is_empty() {
-        format!("{} {name:?} at {now}\n{}", kind.cli_name(), contender::table(contenders))
+        format!("{} {} at {now}\n{}", kind.cli_name(), quoted(name), contender::table(contenders))
     } else if arguments.recipe.is_some() {
-        format!("{} {name:?} at {now}\nno holder or waiter\n", kind.cli_name())
+        format!("{} {} at {now}\nno holder or waiter\n", kind.cli_name(), quoted(name))
     } else {
-        format!("{name:?} at {now}\nno holder or waiter\n")
+        format!("{} at {now}\nno holder or waiter\n", quoted(name))
     }
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use leasehold::admin::ContenderInfo;
 use leasehold::once::{Occurrence, OccurrenceState};
 use leasehold::{Coordinator, Error, ErrorKind};
-use leasehold_core::backend::{join_names, split_names};
+use leasehold_core::backend::{join_names, quoted, split_names};
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
@@ -94,13 +94,13 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         if arguments.format.json {
             output::json(&contender::queue_json(*kind, name, &contenders))?;
         } else {
-            output::line(&format!("{} {name:?}", kind.cli_name()))?;
+            output::line(&format!("{} {}", kind.cli_name(), quoted(name)))?;
             output::write(&contender::table(&contenders))?;
         }
     }
 
     if is_empty && !arguments.format.json {
-        output::line(&format!("{name:?} has no holder or waiter"))?;
+        output::line(&format!("{} has no holder or waiter", quoted(name)))?;
     }
 
     for (job, records) in jobs.into_iter().filter(|(_, records)| !records.is_empty()) {
@@ -142,8 +142,8 @@ fn show_records(job: &str, mut records: Vec<Occurrence>, format: Format) -> Resu
     }
 
     let heading = match omitted {
-        0 => format!("records of {job:?}"),
-        _ => format!("latest records of {job:?}; leasehold history lists {omitted} more"),
+        0 => format!("records of {}", quoted(job)),
+        _ => format!("latest records of {}; leasehold history lists {omitted} more", quoted(job)),
     };
     output::line(&heading)?;
     output::write(&occurrence::table(&records))
@@ -169,10 +169,10 @@ async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> 
     let key = lock.key();
     match &holder {
         Some(holder) => {
-            output::line(&format!("mutex {key:?}, shared with redis-py"))?;
+            output::line(&format!("mutex {}, shared with redis-py", quoted(key)))?;
             output::line(&format!("held by {}", summary(holder)))?;
         }
-        None => output::line(&format!("{key:?} has no holder"))?,
+        None => output::line(&format!("{} has no holder", quoted(key)))?,
     }
 
     output::line(

@@ -4,7 +4,7 @@ use clap::Args;
 use leasehold::Coordinator;
 use leasehold::admin::{ContenderInfo, WaitChain, WaitLink};
 use leasehold::backend::Mode;
-use leasehold_core::backend::join_names;
+use leasehold_core::backend::{join_names, quoted};
 use serde_json::{Value, json};
 
 use crate::connection::{ConnectionArgs, close_session};
@@ -64,7 +64,7 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
     }
 
     if !arguments.format.json {
-        output::line(&format!("{:?} has no holder", arguments.name))?;
+        output::line(&format!("{} has no holder", quoted(&arguments.name)))?;
     }
     Ok(Exit::Status(NO_HOLDER))
 }
@@ -131,7 +131,7 @@ fn is_own_wait(link: &WaitLink) -> bool {
 }
 
 fn lock_name(link: &WaitLink) -> String {
-    format!("{} {:?}", RecipeArg::name_of(link.recipe), link.name)
+    format!("{} {}", RecipeArg::name_of(link.recipe), quoted(&link.name))
 }
 
 /// Returns the command that takes the link's lock from its holders, quoted for a shell.

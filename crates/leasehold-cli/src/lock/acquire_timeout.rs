@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::Coordinator;
+use leasehold_core::backend::quoted;
 use tokio::time::Instant;
 
 use crate::connection::ConnectionArgs;
@@ -89,9 +90,13 @@ impl AcquireTimeout {
 
         let message = match self {
             Self::After(wait) => {
-                format!("{name:?} was not acquired within {}", humantime::format_duration(wait.timeout))
+                format!(
+                    "{} was not acquired within {}",
+                    quoted(name),
+                    humantime::format_duration(wait.timeout)
+                )
             }
-            Self::Immediate | Self::Never => format!("{name:?} is taken"),
+            Self::Immediate | Self::Never => format!("{} is taken", quoted(name)),
         };
         CliError::new(NOT_OBTAINED, message)
     }

@@ -13,6 +13,7 @@
 //!    unless the check passes.
 
 use leasehold::admin::Recipe;
+use leasehold_core::backend::quoted;
 
 use crate::blocker::holders_text;
 use crate::exit::{CliError, NOT_OBTAINED};
@@ -50,8 +51,9 @@ pub(crate) async fn check(
     // This isn't a usage error, because the holder may be dead and about to expire.
     let holders = holders_text(&holders);
     let message = format!(
-        "{name:?} is in use {description}{holders}; plain and read/write locks don't exclude each \
-         other, so give every command that uses this name either --shared or --exclusive"
+        "{} is in use {description}{holders}; plain and read/write locks don't exclude each \
+         other, so give every command that uses this name either --shared or --exclusive",
+        quoted(name)
     );
     Err(CliError::new(NOT_OBTAINED, message))
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
+use leasehold_core::backend::quoted;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -41,7 +42,7 @@ pub(crate) async fn connect(
 pub(crate) async fn show_waiting<T>(lock: &SingleKeyLock, line: &StatusLine) -> Result<T, CliError> {
     loop {
         if let Some(holder) = lock.holder().await? {
-            line.show(&format!("waiting for {:?}; held by {}", lock.key(), summary(&holder)));
+            line.show(&format!("waiting for {}; held by {}", quoted(lock.key()), summary(&holder)));
         }
         sleep(REFRESH_INTERVAL).await;
     }

@@ -5,7 +5,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use leasehold::admin::{Admin, ContenderInfo, QueueInfo, Recipe};
 use leasehold::interop::ClientLayout;
 use leasehold::{Coordinator, Election, Error, Mutex, RwLock, Semaphore};
-use leasehold_core::backend::join_names;
+use leasehold_core::backend::{join_names, quoted};
 
 use crate::contender::RecipeArg;
 use crate::exit::CliError;
@@ -105,7 +105,8 @@ impl LockTarget {
     pub(crate) fn unsupported(&self, what: &str, instead: &str) -> CliError {
         let key = self.name_or_path();
         CliError::usage(format!(
-            "the redis-py key {key:?} is a plain lock and does not support {what}; {instead}"
+            "the redis-py key {} is a plain lock and does not support {what}; {instead}",
+            quoted(key)
         ))
     }
 
@@ -220,12 +221,12 @@ impl LockTarget {
         }
 
         let message = if held.iter().all(|lock| lock.kind == RecipeArg::Once) {
-            let names: Vec<_> = held.iter().map(|lock| format!("{:?}", lock.name)).collect();
-            format!("{target:?} is running as {}; specify one of these names", names.join(" and as "))
+            let names: Vec<_> = held.iter().map(|lock| quoted(&lock.name)).collect();
+            format!("{} is running as {}; specify one of these names", quoted(target), names.join(" and as "))
         } else {
             let mut kinds: Vec<_> = held.iter().map(|lock| lock.kind.cli_name()).collect();
             kinds.dedup();
-            format!("{target:?} is held as {}; choose one with --recipe", kinds.join(" and as "))
+            format!("{} is held as {}; choose one with --recipe", quoted(target), kinds.join(" and as "))
         };
         Err(CliError::usage(message))
     }

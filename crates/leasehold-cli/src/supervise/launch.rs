@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
+use leasehold_core::backend::quoted;
 use nix::sys::signal::SigSet;
 
 use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
@@ -96,8 +97,8 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
 
         let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
         return format!(
-            "the interpreter on its first line cannot be run: {:?}",
-            String::from_utf8_lossy(line)
+            "the interpreter on its first line cannot be run: {}",
+            quoted(&String::from_utf8_lossy(line))
         );
     }
 

@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold::{ErrorKind, Loss, LossReason};
-use leasehold_core::backend::{JOB_VARIABLE, job_ids};
+use leasehold_core::backend::{JOB_VARIABLE, job_ids, quoted};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -76,7 +76,7 @@ pub(crate) async fn run(
     {
         tokio::select! {
             () = sleep(rest) => {}
-            reason = guard.lost() => note(&format!("{name:?} was lost before --min-hold elapsed: {reason}")),
+            reason = guard.lost() => note(&format!("{} was lost before --min-hold elapsed: {reason}", quoted(name))),
             _ = guard.asked_to_release(), if limits.on_asked == OnAsked::Term => {}
             signal = signals.next_terminating(|| ()) => {
                 // The job has ended, so a scheduler that sends SIGTERM still gets its status.
@@ -90,7 +90,8 @@ pub(crate) async fn run(
     match guard.release().await {
         Ok(()) => outcome,
         Err(error) if error.kind() == ErrorKind::Lost && was_lost && outcome.is_ok() => {
-            let message = format!("{name:?} was lost before the command finished: {}", error.detail());
+            let message =
+                format!("{} was lost before the command finished: {}", quoted(name), error.detail());
             Err(CliError::new(LOST, message))
         }
         // The outcome already reports the loss, or the loss does not matter.
@@ -116,7 +117,10 @@ pub(crate) async fn supervise(
 ) -> Result<Outcome, CliError> {
     if policy.needs_lock() && !guard.is_held() {
         let loss = guard.lost().await;
-        return Err(CliError::new(LOST, format!("{name:?} was lost before the command started: {loss}")));
+        return Err(CliError::new(
+            LOST,
+            format!("{} was lost before the command started: {loss}", quoted(name)),
+        ));
     }
 
     let mut environment = vec![
@@ -264,7 +268,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
     fn handle_loss(&mut self, loss: &Loss) {
         self.is_lost = true;
 
-        let why = format!("{:?} was lost: {loss}", self.name);
+        let why = format!("{} was lost: {loss}", quoted(self.name));
         if !self.policy.needs_lock() {
             return note(&format!("{why}; the command continues without the lock"));
         }
@@ -297,7 +301,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             Some(loss) => loss.to_string(),
             None => "a renewal was late".to_owned(),
         };
-        self.record(LOST, format!("{:?} is about to be lost: {cause}", self.name));
+        self.record(LOST, format!("{} is about to be lost: {cause}", quoted(self.name)));
     }
 
     fn handle_max_hold(&mut self) {
@@ -306,7 +310,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
         let limit = humantime::format_duration(self.policy.limits.max_hold.unwrap_or_default());
         let option = self.policy.max_hold_option;
-        self.record(LOST, format!("{:?} was held for {limit}, the limit set by {option}", self.name));
+        self.record(LOST, format!("{} was held for {limit}, the limit set by {option}", quoted(self.name)));
     }
 
     fn handle_request(&mut self, asker: &str) {
@@ -319,7 +323,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             }
             OnAsked::Ignore => "the command continues",
         };
-        note(&format!("{:?}: release requested by {asker}; {action}", self.name));
+        note(&format!("{}: release requested by {asker}; {action}", quoted(self.name)));
     }
 
     fn handle_signal(&mut self, signal: Signal) {
@@ -333,9 +337,9 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         if self.job.may_finish() {
             let time = humantime::format_duration(self.policy.finish_time);
             note(&format!(
-                "{:?}: not starting any more runs; waiting up to {time} for the command to finish, or \
+                "{}: not starting any more runs; waiting up to {time} for the command to finish, or \
                  for a second signal",
-                self.name
+                quoted(self.name)
             ));
         }
     }
@@ -392,7 +396,7 @@ async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
     } else {
         guard.lost().await.to_string()
     };
-    CliError::new(LOST, format!("{name:?} was lost: {why}"))
+    CliError::new(LOST, format!("{} was lost: {why}", quoted(name)))
 }
 
 fn describe_outcome(end: &JobOutcome) -> &'static str {

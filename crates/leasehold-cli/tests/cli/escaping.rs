@@ -58,6 +58,37 @@ async fn tables_and_messages_are_escaped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_keep_combining_marks_and_joiners() {
+    let (_directory, url) = new_file();
+    let coordinator = leasehold::connect(&url).await.unwrap();
+
+    for name in ["रिपोर्ट", "รายงานประจำวัน", "cafe\u{301}", "می\u{200c}رود"]
+    {
+        let _holder = spawn_holder(&url, name, &[]).await;
+        let busy = coordinator.mutex(name).try_lock().await.unwrap_err();
+
+        let mut messages = vec![busy.to_string()];
+        for arguments in [
+            &["run", name, "--no-wait", "--", "true"][..],
+            &["run", name, "--shared", "--", "true"],
+            &["who", name],
+            &["why", name],
+            &["get", name],
+            &["history", "job", "--occurrence", name],
+            &["forget", name],
+            &["schedule", "pause", name],
+            &["ask", name],
+        ] {
+            messages.push(escaped_output(&url, arguments).await);
+        }
+
+        for message in messages {
+            assert!(message.contains(&format!("\"{name}\"")) && !message.contains(r"\u{"), "{message}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn json_uses_its_own_escapes() {
     let (_directory, url) = new_file();
     let _holder = spawn_holder(&url, NAME, &["--purpose", TEXT]).await;

@@ -14,7 +14,7 @@ use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
 use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::ValueFormat;
-use crate::util::escape::escape_text;
+use crate::util::escape::{escape_text, quoted};
 use crate::util::job::{are_ids_of_ancestor, job_ids};
 
 /// Identifies a queue entry, which represents one attempt to acquire a lock.
@@ -187,7 +187,7 @@ impl fmt::Display for ContenderInfo {
         let HolderInfo { host, pid, purpose } = &details.holder;
         write!(f, "{} pid {pid}", escape_text(host))?;
         if !purpose.is_empty() {
-            write!(f, ", {purpose:?}")?;
+            write!(f, ", {}", quoted(purpose))?;
         }
 
         let age = Duration::from_millis(details.age.as_millis() as u64);
@@ -197,10 +197,10 @@ impl fmt::Display for ContenderInfo {
             write!(f, ", {}, claims: {}", claims.state, claims.count)?;
         }
         if let Some(requester) = &details.asked_to_release {
-            write!(f, ", asked to release by {requester:?}")?;
+            write!(f, ", asked to release by {}", quoted(requester))?;
         }
         if let Some(requester) = &details.released_by_force {
-            write!(f, ", being released by force by {requester:?}")?;
+            write!(f, ", being released by force by {}", quoted(requester))?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentDecode, percent_decode
 use siphasher::sip::SipHasher24;
 
 use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
+use crate::util::escape::quoted;
 
 /// The maximum length of a name or a namespace, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 255;
@@ -45,7 +46,7 @@ pub enum NameError {
     },
     /// The path of a lock shared with another client is inside the coordinator's namespace, or is
     /// an ancestor of that namespace.
-    #[error("the path would share keys with the coordinator's own namespace {0:?}")]
+    #[error("the path would share keys with the coordinator's own namespace {}", quoted(.0))]
     OwnNamespace(String),
 }
 

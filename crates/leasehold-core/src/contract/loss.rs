@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::escape::quoted;
 
 /// The category of a [`Loss`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -163,7 +164,7 @@ impl Loss {
 
     pub(crate) fn forced(requester: &str) -> Self {
         let reason = LossReason::ForceReleased;
-        let description = format!("{reason} by {requester:?}");
+        let description = format!("{reason} by {}", quoted(requester));
         let released_by = Some(requester.to_owned());
         let details = LossDetails { released_by, description, ..LossDetails::default() };
         Self { reason, details: Some(Arc::new(details)) }

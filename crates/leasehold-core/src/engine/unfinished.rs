@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio_util::task::TaskTracker;
 
 use crate::engine::open_holds::OpenHolds;
+use crate::util::escape::quoted;
 
 /// The maximum number of names in each of the message's lists.
 const MAX_NAMES: usize = 10;
@@ -58,7 +59,7 @@ impl fmt::Display for Unfinished {
 }
 
 fn list(names: &Names) -> String {
-    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| format!("{name:?}")).collect();
+    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| quoted(name)).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),

@@ -11,6 +11,7 @@ use super::Delivery;
 use super::report_queue::ALERTS;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::loss::Loss;
+use crate::util::escape::quoted;
 
 /// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,45 +140,66 @@ impl fmt::Display for Alert {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Alert::HeldLong { name, backend, fencing_token, held } => {
-                write!(f, "{name:?} on {backend} has been held for {held:?} with token {fencing_token}")
+                write!(
+                    f,
+                    "{} on {backend} has been held for {held:?} with token {fencing_token}",
+                    quoted(name)
+                )
             }
             Alert::SessionSuspect { backend, remaining } => {
                 write!(f, "{backend} is not responding; all locks will be lost in {remaining:?}")
             }
             Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} was lost: {loss}"),
             Alert::PartitionFull { name, backend } => {
-                write!(f, "the session on {backend} has no room for more items from {name:?}; add members")
+                write!(
+                    f,
+                    "the session on {backend} has no room for more items from {}; add members",
+                    quoted(name)
+                )
             }
             Alert::ItemsUnclaimed { name, backend, count } => {
-                write!(f, "{count} listed items are not claimed by any member of {name:?} on {backend}")
+                write!(
+                    f,
+                    "{count} listed items are not claimed by any member of {} on {backend}",
+                    quoted(name)
+                )
             }
             Alert::ItemsOffered { name, backend } => {
                 write!(
                     f,
-                    "this member of {name:?} on {backend} is offering its items because most are failing"
+                    "this member of {} on {backend} is offering its items because most are failing",
+                    quoted(name)
                 )
             }
             Alert::OccurrenceFailed { name, backend, due } => {
                 let due = format_rfc3339_seconds(*due);
-                write!(f, "{name:?} on {backend} gave up on the occurrence due at {due}")
+                write!(f, "{} on {backend} gave up on the occurrence due at {due}", quoted(name))
             }
             Alert::ScheduleLate { name, backend, due } => {
-                write!(f, "the run of {name:?} on {backend} for {} is late", format_rfc3339_seconds(*due))
+                write!(
+                    f,
+                    "the run of {} on {backend} for {} is late",
+                    quoted(name),
+                    format_rfc3339_seconds(*due)
+                )
             }
             Alert::TimetableNotInForce { name, backend, own, in_force } => write!(
                 f,
-                "the timetable {own:?} of {name:?} on {backend} is not in force, because the leader has \
-                 {in_force:?}; deploy the change everywhere, or give each timetable its own name"
+                "the timetable {own:?} of {} on {backend} is not in force, because the leader has \
+                 {in_force:?}; deploy the change everywhere, or give each timetable its own name",
+                quoted(name)
             ),
             Alert::ScheduleStateLost { name, backend } => write!(
                 f,
-                "the stored state of {name:?} on {backend} is gone, including any due run; check \
-                 whether it was deleted or the service restarted without its data"
+                "the stored state of {} on {backend} is gone, including any due run; check \
+                 whether it was deleted or the service restarted without its data",
+                quoted(name)
             ),
             Alert::SchedulePauseRestored { name, backend } => write!(
                 f,
-                "restored the pause of {name:?} on {backend}, because this replica last saw the job \
-                 paused; if it should be running, use leasehold schedule resume"
+                "restored the pause of {} on {backend}, because this replica last saw the job \
+                 paused; if it should be running, use leasehold schedule resume",
+                quoted(name)
             ),
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::contract::loss::Loss;
 use crate::contract::server_report::Finding;
 use crate::error::{Error, ErrorKind};
-use crate::util::escape::escape_text;
+use crate::util::escape::{escape_text, quoted};
 
 /// The state of a coordinator's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -154,7 +154,7 @@ impl WorkFailure {
 impl fmt::Display for WorkFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.is_panic { "panicked" } else { "failed" };
-        write!(f, "the work of {:?} {verb}: {}", self.name, escape_text(&self.error))
+        write!(f, "the work of {} {verb}: {}", quoted(&self.name), escape_text(&self.error))
     }
 }
 

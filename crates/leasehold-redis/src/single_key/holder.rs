@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_core::Error;
-use leasehold_core::backend::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, quoted};
 use redis::cmd;
 
 use super::lock::SingleKeyLock;
@@ -116,7 +116,8 @@ impl SingleKeyLock {
 
 fn data_key_error(key: &str) -> BackendError {
     let kind = BackendErrorKind::Corrupt;
-    let message = format!("refusing to delete {key:?}, which has no expiry or lock token and may be data");
+    let message =
+        format!("refusing to delete {}, which has no expiry or lock token and may be data", quoted(key));
     BackendError::new(kind, message).with_remedy(kind, "check the key's name, or delete it yourself with DEL")
 }
 

@@ -3,7 +3,9 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, LossReason, Renewal, random_id};
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Backoff, LossReason, Renewal, quoted, random_id,
+};
 use redis::Script;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -184,7 +186,7 @@ pub(super) fn parse_expiry(what: &str, pttl: &[u8]) -> Result<Option<Duration>, 
 
 pub(super) fn wrong_type_error(what: &str, key: &str, kind: &[u8]) -> BackendError {
     let kind = String::from_utf8_lossy(kind);
-    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: {key:?} is a {kind}, not a lock"))
+    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: {} is a {kind}, not a lock", quoted(key)))
 }
 
 /// Parses a conditional script's reply. Returns `true` if the token matched.

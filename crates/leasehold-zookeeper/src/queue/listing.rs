@@ -15,7 +15,7 @@
 
 use std::collections::HashMap;
 
-use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders};
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders, quoted};
 
 use crate::connection::DisconnectTracker;
 use crate::queue::layout::{Child, Directory, Layout, NodeName};
@@ -139,7 +139,7 @@ impl Listing {
 
         let Directory { path, layout } = directory;
         let message =
-            format!("{path} contains {foreign_node:?}, which does not fit {}", layout.display_name());
+            format!("{path} contains {}, which does not fit {}", quoted(foreign_node), layout.display_name());
         Err(BackendError::new(BackendErrorKind::Corrupt, message))
     }
 

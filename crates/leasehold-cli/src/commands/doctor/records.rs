@@ -2,6 +2,7 @@
 
 use leasehold::Coordinator;
 use leasehold::backend::{Finding, Severity};
+use leasehold_core::backend::quoted;
 
 use super::failure::{Step, cause_and_remedy};
 use super::findings::Findings;
@@ -29,7 +30,7 @@ pub(super) async fn report_records(
     }
 
     for (job, count) in jobs {
-        let what = format!("the job {job:?} has about {count} records that never expire");
+        let what = format!("the job {} has about {count} records that never expire", quoted(&job));
         let remedy = "run it with --retention or Once::retention, and delete old records with leasehold forget; \
                       an occurrence can run again once its record is gone";
         findings.report("records", &Finding::new(Severity::Warning, what, remedy))?;

@@ -30,6 +30,7 @@ use rustix::process::geteuid;
 
 use crate::contract::backend::{SessionOptions, random_id};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::escape::quoted;
 use crate::util::file_lock::{self, FileId};
 use crate::util::sync::Mutex;
 
@@ -118,7 +119,8 @@ impl Directory {
     ) -> Result<Self, BackendError> {
         let refused = |cause: String, remedy: &str| {
             let kind = BackendErrorKind::InvalidConfig;
-            BackendError::new(kind, format!("recovery_dir {path:?}: {cause}")).with_remedy(kind, remedy)
+            BackendError::new(kind, format!("recovery_dir {}: {cause}", quoted(&path.to_string_lossy())))
+                .with_remedy(kind, remedy)
         };
         let failed =
             |error: io::Error| refused(error.to_string(), "use a directory that this user can write to");

@@ -8,6 +8,7 @@ use crate::contract::key_path::Namespace;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::recipes::mutex::Mutex;
+use crate::util::escape::quoted;
 
 /// One of the locks that make up a [`CompositeHeld`](crate::composite::CompositeHeld).
 ///
@@ -84,7 +85,7 @@ impl CompositeMember {
 
 impl fmt::Display for CompositeMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "member {:?}: ", self.label)?;
+        write!(f, "member {}: ", quoted(&self.label))?;
         match (&self.hold, self.loss_reason()) {
             (Some(hold), Some(reason)) => hold.state().explain(reason).fmt(f),
             (Some(_), None) => f.write_str("held"),

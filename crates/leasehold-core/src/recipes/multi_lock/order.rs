@@ -7,6 +7,7 @@ use super::Member;
 use crate::contract::key_path::KeyPath;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::mutex::Mutex;
+use crate::util::escape::quoted;
 
 /// A member with a validated path, for sorting into lock order.
 pub(super) struct OrderedMember<'a> {
@@ -55,7 +56,7 @@ pub(super) fn lock_order<'a>(
     for member in &order {
         let other_label = labels.insert(member.identity(), member.label);
         if let Some(other) = other_label {
-            return twice(member, &format!("the lock is listed twice, also as member {other:?}"));
+            return twice(member, &format!("the lock is listed twice, also as member {}", quoted(other)));
         }
     }
     Ok(order)

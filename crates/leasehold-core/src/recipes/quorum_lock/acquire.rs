@@ -26,6 +26,7 @@ use crate::recipes::composite::CompositeGuard;
 use crate::recipes::composite::guard::release_members;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after};
+use crate::util::escape::quoted;
 
 /// The initial and maximum delay between rounds.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -346,11 +347,11 @@ impl<'a> QuorumAcquire<'a> {
         for (response, member) in self.responses.iter().zip(&*self.lock.members) {
             match response {
                 MemberResponse::Failed(error) => {
-                    detail.push_str(&format!("; member {:?}: {}", member.label, error.detail()));
+                    detail.push_str(&format!("; member {}: {}", quoted(&member.label), error.detail()));
                     source.get_or_insert(error);
                 }
                 MemberResponse::None => {
-                    detail.push_str(&format!("; member {:?} did not answer in time", member.label))
+                    detail.push_str(&format!("; member {} did not answer in time", quoted(&member.label)))
                 }
                 MemberResponse::Granted | MemberResponse::Busy => {}
             }

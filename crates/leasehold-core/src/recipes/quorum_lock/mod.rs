@@ -60,6 +60,7 @@ use crate::observability::status::SessionState;
 use crate::recipes::composite::{CompositeGuard, CompositeHeld};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
+use crate::util::escape::quoted;
 
 /// The default for [`QuorumLock::member_timeout`].
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -221,7 +222,7 @@ impl QuorumLock {
 
         members.sort_by(|a, b| a.label.cmp(&b.label));
         if let Some([member, _]) = members.array_windows().find(|[a, b]| a.label == b.label) {
-            return refused(format!("two members have the label {:?}", member.label));
+            return refused(format!("two members have the label {}", quoted(&member.label)));
         }
 
         let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
@@ -231,8 +232,9 @@ impl QuorumLock {
             let earlier = &members[..index];
             if let Some(other) = earlier.iter().find(|other| service(other) == service(member)) {
                 return refused(format!(
-                    "members {:?} and {:?} use the same service",
-                    other.label, member.label
+                    "members {} and {} use the same service",
+                    quoted(&other.label),
+                    quoted(&member.label)
                 ));
             }
         }

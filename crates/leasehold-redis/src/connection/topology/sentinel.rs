@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join_all, select_ok};
-use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Host};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Host, quoted};
 use tokio::time::timeout;
 
 use super::majority::majority_response;
@@ -84,7 +84,8 @@ impl Sentinels {
             Some((host, port)) => Ok(Host::new(host, port)),
             None => {
                 let message = format!(
-                    "{what}: the sentinel at {sentinel} does not monitor a primary called {master:?}"
+                    "{what}: the sentinel at {sentinel} does not monitor a primary called {}",
+                    quoted(master)
                 );
                 Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
             }
