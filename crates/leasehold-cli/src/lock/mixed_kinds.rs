@@ -9,17 +9,27 @@
 //!    least one sees the other. Both may refuse.
 //! 2. Only holders count. A waiter makes the same check once it is granted the lock.
 //! 3. An enclosing `leasehold run` doesn't count either, so a job can take both locks.
-//! 4. The check changes nothing, so it can be dropped at any time. The caller must release its lock
-//!    unless the check passes.
+//! 4. On Kubernetes, a dead holder only expires once some process has watched it for a TTL. If
+//!    every command refused at once, none would, so the check waits for an overdue holder.
+//! 5. The check creates no entry, so it can be dropped at any time. The caller must release its
+//!    lock unless the check passes.
 
-use leasehold::admin::Recipe;
+use std::time::Duration;
+
+use leasehold::Error;
+use leasehold::admin::{Admin, ContenderInfo, Recipe};
+use leasehold::config::DEFAULT_TIMEOUT;
 use leasehold_core::backend::quoted;
+use tokio::time::{Instant, sleep};
 
 use crate::blocker::holders_text;
 use crate::exit::{CliError, NOT_OBTAINED};
 use crate::lock::request::LockRequest;
 use crate::lock::service::Service;
 use crate::lock::target::LockTarget;
+
+/// How often to check for a pending expiry. The check doesn't send a request.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Fails if the target is held as the other kind of lock, or if the service can't tell. The lock of
 /// `request` must already be held.
@@ -42,8 +52,14 @@ pub(crate) async fn check(
         LockRequest::Permits { .. } | LockRequest::Leadership { .. } => return Ok(()),
     };
 
-    let mut holders = coordinator.admin().contenders(other, name).await?;
-    holders.retain(|contender| contender.holds() && !contender.is_of_enclosing_command());
+    let admin = coordinator.admin();
+    let mut holders = read_holders(&admin, other, name).await?;
+    if !holders.is_empty()
+        && let Some(due_in) = admin.pending_expiry(other, name).await?
+    {
+        wait_for_expiry(&admin, other, name, due_in).await?;
+        holders = read_holders(&admin, other, name).await?;
+    }
     if holders.is_empty() {
         return Ok(());
     }
@@ -56,4 +72,24 @@ pub(crate) async fn check(
         quoted(name)
     );
     Err(CliError::new(NOT_OBTAINED, message))
+}
+
+async fn read_holders(admin: &Admin, recipe: Recipe, name: &str) -> Result<Vec<ContenderInfo>, Error> {
+    let mut contenders = admin.contenders(recipe, name).await?;
+    contenders.retain(|contender| contender.holds() && !contender.is_of_enclosing_command());
+    Ok(contenders)
+}
+
+/// Waits until the holders that look dead have been removed or have renewed their sessions.
+async fn wait_for_expiry(admin: &Admin, recipe: Recipe, name: &str, due_in: Duration) -> Result<(), Error> {
+    let begun = Instant::now();
+    while begun.elapsed() < due_in.saturating_add(DEFAULT_TIMEOUT) {
+        sleep(EXPIRY_CHECK_INTERVAL).await;
+
+        let pending = admin.pending_expiry(recipe, name).await?;
+        if pending.is_none() {
+            break;
+        }
+    }
+    Ok(())
 }

@@ -30,6 +30,11 @@ async fn subcommands_work_on_kubernetes() {
         assert_eq!(status(url, &["run", "cron", wait, "--", "true"]).await, Some(0), "{wait}");
     }
 
+    // Nobody contends for this read/write lock, so only the plain `run` can see its holder expire.
+    spawn_holder(url, "mixed", &["--shared", "--ttl", "7s"]).await.0.kill().await;
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    check(url, "run mixed --no-wait -- true", 0).await;
+
     let mut runner = spawn_cli(url, &["once", "dead", "--ttl", "7s", "--", "sh", "-c", "echo in; sleep 60"]);
     runner.expect("in").await;
     runner.kill().await;

@@ -131,6 +131,13 @@ impl Admin {
         self.key(recipe, name)?.contenders(recipe).await
     }
 
+    /// Returns the [time](crate::backend::Queue::pending_expiry) until this coordinator can remove
+    /// the contenders for `name` that appear to be dead, if there are any.
+    #[doc(hidden)]
+    pub async fn pending_expiry(&self, recipe: Recipe, name: &str) -> Result<Option<Duration>, Error> {
+        self.key(recipe, name)?.pending_expiry().await
+    }
+
     /// Returns a stream that yields the current contenders for `name`, and an updated list whenever
     /// they change.
     ///

@@ -30,6 +30,7 @@
 //! The withdrawal treats the attempt's enqueue as confirmed. If an enqueue is still in flight, the
 //! owner's own withdrawal handles it. A dead owner's entries expire with its session.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -43,7 +44,7 @@ use super::contender_state::{ContenderState, contender_states};
 use crate::client::key_handle::KeyHandle;
 use crate::client::requests::{RequestError, request_idempotent};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::contenders::AttemptId;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
     EnqueueStatus, Entry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
@@ -143,6 +144,16 @@ impl KeyHandle {
         let path = self.path("contenders")?;
         let entries = self.entries("contenders", path.clone()).await?;
         Ok(self.describe_entries(recipe, &path, entries))
+    }
+
+    pub(super) async fn pending_expiry(&self) -> Result<Option<Duration>, Error> {
+        const OPERATION: &str = "pending_expiry";
+        let path = self.path(OPERATION)?;
+
+        let read = self.read_with_retry(OPERATION, move |live| {
+            ready(Ok(live.session.queue(&path).pending_expiry(Mode::Exclusive)))
+        });
+        read.await
     }
 
     /// Describes all entries of the queue at `path`.
