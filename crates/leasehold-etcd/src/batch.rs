@@ -3,7 +3,8 @@
 //! # Implementation
 //!
 //! 1. A transaction that only has comparisons and ranges is served like a linearizable read, and
-//!    isn't logged. Nesting transactions would make it a write.
+//!    isn't logged. Nesting transactions would make it a write. It needs a range in at least one
+//!    branch, or the member answers from its local state, which may be stale.
 //! 2. etcd can't limit a reply by size, so we limit its number of keys. A queue that doesn't fit is
 //!    read again in a later transaction, now that we know its length.
 //! 3. A read is left unanswered if its queue needs a whole transaction, or if an entry isn't under
@@ -149,7 +150,11 @@ pub(crate) async fn register_matches(
         conditions.push(Compare::value(key, CompareOp::Less, end));
     }
 
-    match transact(connection, Txn::new().when(conditions)).await? {
+    // The range is only there to make the member consult a quorum.
+    let count = TxnOp::get(key, Some(GetOptions::new().with_count_only()));
+    let txn = Txn::new().when(conditions).or_else([count]);
+
+    match transact(connection, txn).await? {
         Some(response) => Ok(response.succeeded()),
         None => Ok(seen.matches(register::read(connection, WHAT, key).await?.as_ref())),
     }

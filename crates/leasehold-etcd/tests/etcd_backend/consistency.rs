@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{FutureExt, TryFutureExt};
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, Contenders, KeyKind, Mode, NewEntry, QueueScope, UpdateEntry,
+    AttemptIds, BackendErrorKind, Contenders, Fingerprint, KeyKind, Mode, NewEntry, QueueScope, UpdateEntry,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
@@ -30,10 +30,12 @@ async fn a_member_without_a_quorum_serves_no_reads() {
 
     // Send all the reads at once, while the member still believes that it has a leader.
     let ignore = &mut |_: &Contenders| {};
+    let missing = Fingerprint::of_version(0);
     let reads = [
         ("read", session.read(&register).map_ok(drop).boxed()),
         ("read_unconfirmed", session.read_unconfirmed(&register).map_ok(drop).boxed()),
         ("register_changed", session.register_changed(&register, 1)),
+        ("register_matches", session.register_matches(&register, &missing).map_ok(drop).boxed()),
         ("registers", session.registers(KeyKind::Register, "", "", 1).map_ok(drop).boxed()),
         ("queues", session.queues(KeyKind::Mutex, "").map_ok(drop).boxed()),
         ("entry", queue.entry(attempt).map_ok(drop).boxed()),
