@@ -228,8 +228,8 @@ impl Admin {
     /// In addition to the errors from [`Admin::contenders`], this method returns:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `requester` is too long (see [`Admin::ask_to_release`]).
-    /// - [`ErrorKind::Corrupt`] if the holder is a key without a lease on an etcd path that is
-    ///   shared with another client. Such a key may be data, so it is left alone.
+    /// - [`ErrorKind::Corrupt`] if an etcd path that is shared with another client is held by a key
+    ///   that no lock client would write. Such a key may be data, so it is left alone.
     /// - [`ErrorKind::Indeterminate`] if the request to remove the entry was sent but no reply
     ///   arrived.
     ///

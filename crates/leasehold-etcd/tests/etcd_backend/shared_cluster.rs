@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, GetOptions, LockOptions};
+use etcd_client::{Client, ConnectOptions, GetOptions, LeaseGrantOptions, LockOptions, PutOptions};
 use futures::future::{join, join_all};
 use leasehold::admin::{Recipe, Released};
 use leasehold::backend::Severity;
@@ -109,6 +109,57 @@ async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
 
     let left = client.get("/app/", Some(GetOptions::new().with_prefix())).await.unwrap();
     assert_eq!(left.kvs().len(), data.len());
+}
+
+#[tokio::test]
+async fn force_release_on_a_shared_path_leaves_leased_data_alone() {
+    let server = EtcdServer::start(server_options()).await;
+    let mut client = admin(&server).await;
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    let coordinator = builder("", &server.endpoint(), "").connect().await.unwrap();
+    let operator = coordinator.admin().layout(ClientLayout::EtcdV3);
+
+    for name in [
+        "10.0.0.7:80".to_owned(),
+        format!("api/{lease:x}"),
+        format!("{lease:x}/address"),
+        format!("{lease:x}-api"),
+        format!("{:x}", lease + 1),
+        lease.to_string(),
+    ] {
+        let key = format!("/services/{name}");
+        client.put(&*key, "up", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+
+        let error = operator.force_release(Recipe::Mutex, "/services", "ops").await.unwrap_err();
+
+        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
+        assert!(error.to_string().contains(&key), "{error}");
+        assert_eq!(client.delete(key, None).await.unwrap().deleted(), 1, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn force_release_on_a_shared_path_removes_the_holders_of_every_client() {
+    let server = EtcdServer::start(server_options()).await;
+    let mut client = admin(&server).await;
+    let holder = builder("", &server.endpoint(), "").connect().await.unwrap();
+    let coordinator = builder("", &server.endpoint(), "").connect().await.unwrap();
+    let operator = coordinator.admin().layout(ClientLayout::EtcdV3);
+    let release = async |path| operator.force_release(Recipe::Mutex, path, "ops").await.unwrap();
+
+    // With an ID of 0, the server chooses one.
+    for id in [0, 0xa, -0x1f] {
+        let options = LeaseGrantOptions::new().with_id(id);
+        let lease = client.lease_grant(600, Some(options)).await.unwrap().id();
+        client.lock("/lock/", Some(LockOptions::new().with_lease(lease))).await.unwrap();
+        client.campaign("/election", "a value", lease).await.unwrap();
+
+        assert_eq!(release("/lock/").await, Released::ByForce, "{id}");
+        assert_eq!(release("/election").await, Released::ByForce, "{id}");
+    }
+
+    let _guard = holder.at(ClientLayout::EtcdV3, "/ours").mutex().unwrap().lock().await.unwrap();
+    assert_eq!(release("/ours").await, Released::ByForce);
 }
 
 #[tokio::test]
