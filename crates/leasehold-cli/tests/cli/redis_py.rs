@@ -170,18 +170,36 @@ async fn unsupported_operations_on_a_single_key_are_refused() {
 }
 
 #[tokio::test]
-async fn force_release_deletes_a_lock_without_an_expiry_but_not_data() {
+async fn force_release_deletes_the_lock_of_every_client_but_not_data() {
+    const HEX_TOKEN: &str = "6f1c2a9e4b7d11f0a3c50242ac120002";
+    const BASE64_TOKEN: &str = "q83+EjRWeJCrze8S/FZ4kA==";
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}", server.endpoint());
     let force_release = ["force-release", "--yes", "--path", "key", "--layout", "redis-py"];
 
-    server.command(&["SET", "key", "a customer's address"]).await;
-    let refused = output(url, &force_release).await;
-    assert_eq!(refused.status.code(), Some(70));
-    assert!(text(&refused.stderr).contains("may be data"), "{refused:?}");
-    assert_eq!(server.keys("key").await, ["key"]);
+    for data in [
+        &["a customer's address"][..],
+        &[r#"{"user": 42}"#, "EX", "600"],
+        &["", "EX", "600"],
+        &["6f1c2a9e-4b7d-11f0-a3c5-0242ac120002", "EX", "600"],
+        &["eyJ1c2VyIjogNDIsICJjYXJ0IjogW119Cg==", "EX", "600"],
+        &[BASE64_TOKEN],
+    ] {
+        server.command(&[&["SET", "key"], data].concat()).await;
 
-    server.command(&["SET", "key", "6f1c2a9e4b7d11f0a3c50242ac120002"]).await;
-    assert!(output(url, &force_release).await.status.success());
-    assert!(server.keys("key").await.is_empty());
+        let refused = output(url, &force_release).await;
+
+        assert_eq!(refused.status.code(), Some(70), "{data:?}");
+        assert!(text(&refused.stderr).contains("may be data"), "{refused:?}");
+        assert_eq!(server.keys("key").await, ["key"]);
+    }
+
+    for lock in [&[HEX_TOKEN][..], &[HEX_TOKEN, "EX", "600"], &[BASE64_TOKEN, "EX", "600"]] {
+        server.command(&[&["SET", "key"], lock].concat()).await;
+
+        let released = output(url, &force_release).await;
+
+        assert!(released.status.success(), "{released:?}");
+        assert!(server.keys("key").await.is_empty(), "{lock:?}");
+    }
 }

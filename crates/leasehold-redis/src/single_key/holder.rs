@@ -35,11 +35,23 @@ impl SingleKeyHolder {
         self.expires_in
     }
 
-    /// Returns `true` if the key has neither an expiry nor one of redis-py's own tokens.
+    /// Returns `true` if no compatible client would have written the key.
     fn may_be_data(&self) -> bool {
-        let is_redis_py_token = self.token.len() == 32 && self.token.iter().all(u8::is_ascii_hexdigit);
-        self.expires_in.is_none() && !is_redis_py_token
+        // redis-py is the only client that can hold a lock without an expiry.
+        let is_redsync_lock = is_base64_token(&self.token) && self.expires_in.is_some();
+        !is_hex_token(&self.token) && !is_redsync_lock
     }
+}
+
+/// Returns `true` for 16 bytes in hexadecimal, the token of redis-py, node-redlock and leasehold.
+fn is_hex_token(value: &[u8]) -> bool {
+    value.len() == 32 && value.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Returns `true` for 16 bytes in Base64, the token of redsync.
+fn is_base64_token(value: &[u8]) -> bool {
+    let Some(digits) = value.strip_suffix(b"==") else { return false };
+    digits.len() == 22 && digits.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(byte))
 }
 
 impl fmt::Debug for SingleKeyHolder {
@@ -81,9 +93,12 @@ impl SingleKeyLock {
     /// # Errors
     /// Returns the same errors as [`SingleKeyLock::holder`], or
     /// [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the request was sent but no
-    /// reply arrived. A key that never expires may be data, so the call fails with
-    /// [`Corrupt`](leasehold_core::ErrorKind::Corrupt) unless its value has the form of redis-py's
-    /// tokens (32 hexadecimal digits).
+    /// reply arrived.
+    ///
+    /// To protect your data from a mistyped key, the call fails with
+    /// [`Corrupt`](leasehold_core::ErrorKind::Corrupt) unless the value looks like a token that
+    /// leasehold, redis-py, node-redlock or redsync generates. If your program chooses its own
+    /// tokens, delete the key with `DEL` instead.
     ///
     /// # Cancel safety
     /// Once you have polled the future, dropping it doesn't cancel the request.
@@ -117,7 +132,7 @@ impl SingleKeyLock {
 fn data_key_error(key: &str) -> BackendError {
     let kind = BackendErrorKind::Corrupt;
     let message =
-        format!("refusing to delete {}, which has no expiry or lock token and may be data", quoted(key));
+        format!("refusing to delete {}, which doesn't look like a lock and may be data", quoted(key));
     BackendError::new(kind, message).with_remedy(kind, "check the key's name, or delete it yourself with DEL")
 }
 

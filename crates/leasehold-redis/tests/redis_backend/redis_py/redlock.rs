@@ -49,7 +49,9 @@ async fn share_with(client: &str, version: &str, program: &str) {
     assert_eq!(request(&mut peer, "acquire").await, "ok");
     assert!(stale.release().await.unwrap_err().loss_reason().is_some());
     assert_eq!(request(&mut peer, "extend").await, "ok");
-    server.command(&["DEL", KEY]).await;
+
+    let holder = lock.holder().await.unwrap().unwrap();
+    assert!(lock.force_release(&holder).await.unwrap());
     let guard = lock.lock().await.unwrap();
     for command in ["extend", "release"] {
         assert_eq!(request(&mut peer, command).await, "refused", "{command}");
