@@ -6,7 +6,7 @@ use leasehold_core::backend::BackendErrorKind;
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_redis::RedisConfig;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::access::PERMISSIONS;
@@ -106,14 +106,34 @@ async fn sentinel_needs_the_replicas_option_even_while_no_replica_is_connected()
 
 #[tokio::test]
 async fn a_backup_in_progress_does_not_count_as_a_replica() {
-    let server = server().await;
+    // The delay keeps the backup from finishing.
+    let server = server_with(&["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "3600"]).await;
 
     // This is how `redis-cli --rdb` downloads a snapshot.
     let mut backup = TcpStream::connect(server.endpoint()).await.unwrap();
+    backup.write_all(b"REPLCONF capa eof\r\n").await.unwrap();
+    backup.read_exact(&mut [0; b"+OK\r\n".len()]).await.unwrap();
     backup.write_all(b"SYNC\r\n").await.unwrap();
     until_info_contains(&server, "connected_slaves:1").await;
 
     assert_accepted(&format!("redis://{}", server.endpoint())).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_announces_no_port_counts_as_a_replica() {
+    let primary = server_with(&["--repl-diskless-sync-delay", "0"]).await;
+    let endpoint = primary.endpoint();
+    let (host, port) = endpoint.split_once(':').unwrap();
+
+    // A replica that doesn't listen for TCP connections has no port to announce.
+    let replica = server().await;
+    let script = ["CONFIG SET port 0", &format!("REPLICAOF {host} {port}"), ""].join("\r\n");
+    let mut connection = TcpStream::connect(replica.endpoint()).await.unwrap();
+    connection.write_all(script.as_bytes()).await.unwrap();
+    until_info_contains(&primary, "port=0,state=online").await;
+
+    assert_rejected(&format!("redis://{endpoint}"), &[REPLICAS_FIX]).await;
+    assert_accepted(&format!("redis://{endpoint}?replicas=1")).await;
 }
 
 #[tokio::test]
