@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use leasehold_core::backend::{ClockSkew, Finding, ServerReport, Severity};
 
-use crate::data_loss::{APPEND_ONLY_REMEDY, REPLICAS_REMEDY};
 use crate::error::LOADING_REMEDY;
+use crate::remedies;
 use crate::server_settings::ServerSettings;
 
 /// Builds a server's report. `sent_at` and `received_at` are local times of the request.
@@ -48,7 +48,7 @@ pub(crate) fn server_report(
 
     if !settings.append_only {
         let what = "the server has no append-only file: a crash loses the locks and completed jobs recorded since the last snapshot";
-        find(Severity::Warning, what, APPEND_ONLY_REMEDY);
+        find(Severity::Warning, what, &remedies::enable_append_only(settings));
     } else if !settings.is_durable() {
         match &settings.append_fsync {
             Some(how) => {
@@ -74,10 +74,10 @@ pub(crate) fn server_report(
         );
         // In a cluster, another primary may serve the namespace.
         let severity = if settings.cluster { Severity::Warning } else { Severity::Problem };
-        find(severity, &what, "bring its replicas back online, or lower the option");
+        find(severity, &what, &remedies::restore_replicas(required_replicas));
     } else if settings.replicas > 0 && required_replicas == 0 {
         let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
-        find(Severity::Warning, what, REPLICAS_REMEDY);
+        find(Severity::Warning, what, &remedies::wait_for_replicas(settings));
     } else if settings.replicas == 0 && settings.primary && !settings.cluster {
         find(
             Severity::Note,
@@ -133,6 +133,20 @@ mod tests {
         };
         assert_eq!(version("").unwrap(), "7.0.15");
         assert_eq!(version("valkey_version:9.1.2\r\n").unwrap(), "7.0.15 (Valkey 9.1.2)");
+    }
+
+    #[test]
+    fn advice_on_replicas_never_hides_the_risk_of_two_holders() {
+        let remedy = |connected: u32, required| {
+            let settings = report(&format!("aof_enabled:1\r\nconnected_slaves:{connected}\r\n"));
+            let now = SystemTime::UNIX_EPOCH;
+            server_report(&settings, required, now, now).findings.remove(0).remedy
+        };
+
+        for (connected, advised) in [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
+            assert!(remedy(connected, 0).contains(&format!("replicas={advised}")), "{connected}");
+        }
+        assert!(remedy(0, 1).contains("two holders"));
     }
 
     #[test]

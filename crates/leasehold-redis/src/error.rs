@@ -205,7 +205,7 @@ pub(crate) const LOADING_REMEDY: &str = "wait until it has loaded its data";
 
 /// Fragments of error messages, with suggested fixes.
 const REMEDIES: [(&str, &str); 12] = [
-    ("OOM", "raise the server's maxmemory, or remove data from it"),
+    ("OOM", "raise the server's maxmemory, or remove other data (FLUSHDB and FLUSHALL also free every lock)"),
     ("NOREPLICAS", "bring its replicas back online, or see min-replicas-to-write"),
     ("max number of clients", "raise the server's maxclients, or close other programs' connections"),
     ("SCRIPT KILL", "another program's script is taking too long: stop it with SCRIPT KILL"),

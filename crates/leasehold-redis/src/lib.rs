@@ -85,6 +85,7 @@ mod queue;
 mod read_batch;
 mod reader;
 mod register;
+mod remedies;
 mod scheme;
 mod scripts;
 mod server_settings;

@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::dialer::OpenClient;
 use crate::error::{Idempotency, backend_error, corrupt};
+use crate::remedies;
 
 const WHAT: &str = "waiting for replicas";
 
@@ -150,7 +151,7 @@ impl Receipt {
             Ok(Err(error)) => Err(BackendError::new(kind, format!("{what}: {error}")).with_source(error)),
             Ok(Ok(_)) | Err(_) => {
                 let message = format!("{what}: Redis at {endpoint}: too few replicas confirmed in time");
-                let remedy = format!("bring its replicas back online, or lower replicas={replicas}");
+                let remedy = remedies::restore_replicas(*replicas);
                 Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
             }
         }
@@ -169,7 +170,8 @@ async fn wait(
     command.arg("WAIT").arg(replicas).arg(timeout.as_millis().max(1).to_string());
 
     let reply = opened.request(&command).await.map_err(|error| {
-        let remedy = "the replicas option needs the WAIT command: allow it (+wait), or remove the option";
+        let remedy = "the replicas option needs the WAIT command: allow it (+wait), since without the \
+                      option, a failover can give a lock two holders";
         backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)
             .with_remedy(BackendErrorKind::PermissionDenied, remedy)
             .with_remedy(BackendErrorKind::Unsupported, remedy)

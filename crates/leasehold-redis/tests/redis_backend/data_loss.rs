@@ -80,6 +80,32 @@ async fn the_check_needs_no_extra_permissions_and_writes_nothing() {
 }
 
 #[tokio::test]
+async fn a_server_that_refuses_config_gets_advice_that_can_be_followed() {
+    let managed = ["--appendonly", "no", "--rename-command", "CONFIG", "", "--repl-diskless-sync-delay", "0"];
+    let primary = server_with(&managed).await;
+    let url = format!("redis://{}", primary.endpoint());
+    let last_resort = async || {
+        let error = leasehold::connect(&url).await.unwrap_err();
+        let (first, last) = error.remedy().unwrap().split_once("only if the service has no").unwrap();
+        assert!(first.contains("administrator") && !first.contains("accept_data_loss"), "{error}");
+        last.to_owned()
+    };
+
+    let alone = last_resort().await;
+    assert!(alone.contains("accept_data_loss=true") && !alone.contains("replicas"), "{alone}");
+
+    let _replica = replica_of(&primary).await;
+    until_info_contains(&primary, "state=online").await;
+
+    let replicated = last_resort().await;
+    assert!(
+        replicated.contains("accept_data_loss=true") && replicated.contains("replicas=1"),
+        "{replicated}"
+    );
+    assert_accepted(&format!("{url}?accept_data_loss=true&replicas=1")).await;
+}
+
+#[tokio::test]
 async fn a_primary_with_a_replica_needs_both_an_append_only_file_and_the_replicas_option() {
     let primary = server_with(&["--appendonly", "no", "--repl-diskless-sync-delay", "0"]).await;
     let _replica = replica_of(&primary).await;

@@ -177,6 +177,19 @@ async fn try_lock_fails_without_replicas_and_leaves_no_entries() {
 }
 
 #[tokio::test]
+async fn a_client_that_accepts_data_loss_still_waits_for_replicas() {
+    let server = server_with(&["--appendonly", "no"]).await;
+    let options = format!("{SHORT_TIMEOUT}&accept_data_loss=true");
+    let mutex = connect(&server.endpoint(), &options).await.mutex("a");
+    let key = connect_single_key(&server.endpoint(), &options).await.lock("key");
+
+    let (from_mutex, from_key) = tokio::join!(mutex.try_lock(), key.try_lock());
+
+    assert_unconfirmed(from_mutex, ErrorKind::Unavailable);
+    assert_unconfirmed(from_key, ErrorKind::Unavailable);
+}
+
+#[tokio::test]
 async fn a_waiter_keeps_its_place_during_a_replica_outage() {
     let pair = Pair::start().await;
     let holder = pair.connect(LONG_TIMEOUT).await;

@@ -184,7 +184,8 @@ pub(super) async fn check_single_primary(
 
     // Transient: a former primary is reconfigured soon after its restart.
     let error = unavailable(format!("{what}: the Redis servers at {chosen} and {rival} are both primaries"));
-    Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or remove its DNS record"))
+    let remedy = "make the former primary a replica, or stop it before you remove its DNS record";
+    Err(error.with_remedy(BackendErrorKind::Unavailable, remedy))
 }
 
 /// Adds a suggested fix to an error from connecting to an advertised primary, unless it has one.
