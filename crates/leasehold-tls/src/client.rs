@@ -29,6 +29,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use crate::certificates::{Certificates, invalid};
 use crate::error::TlsErrorKind;
 use crate::flaw::CertificateFlaw;
+use crate::system::system_authorities;
 use crate::tls::Tls;
 use crate::verification::Verification;
 
@@ -87,8 +88,7 @@ impl TlsClient {
     ) -> Result<Self, BackendError> {
         let verification = if tls.is_pinned() { Some(Verification::Pinned) } else { verification };
         let uses_system = tls.authorities.is_none() && verification != Some(Verification::None);
-        let system: Arc<[_]> =
-            if uses_system { rustls_native_certs::load_native_certs().certs.into() } else { Arc::default() };
+        let system: Arc<[_]> = if uses_system { system_authorities()?.into() } else { Arc::default() };
 
         let protocols: Arc<[_]> = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         let certificates = Certificates::parse(tls.contents(), &system, &protocols, verification)?;
@@ -184,6 +184,11 @@ impl TlsClient {
         let error =
             BackendError::new(kind.backend_kind(), format!("{server}: {kind}{detail}")).with_source(kind);
 
+        if let Some(refusal) = self.error_in_changed_files() {
+            let remedy = format!("fix the TLS files, whose last change was ignored: {}", refusal.message());
+            return error.with_remedy(kind.backend_kind(), &remedy);
+        }
+
         match kind {
             TlsErrorKind::UntrustedIssuer if self.tls.is_pinned() => error.with_remedy(
                 kind.backend_kind(),
@@ -203,6 +208,15 @@ impl TlsClient {
             ),
             _ => error,
         }
+    }
+
+    /// Returns the reason why [`certificates`](Self::certificates) has fallen back on older ones.
+    fn error_in_changed_files(&self) -> Option<BackendError> {
+        let contents = self.tls.contents();
+        if contents == self.current.lock().contents {
+            return None;
+        }
+        Certificates::parse(contents, &self.system, &self.protocols, self.verification).err()
     }
 
     /// Returns `true` if the crypto provider can verify a server that has a P-521 key.

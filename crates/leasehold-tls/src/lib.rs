@@ -5,6 +5,8 @@
 //! `leasehold::guide::connecting`, or the [`Tls`] type that the `leasehold` crate re-exports. The
 //! rest of this crate is for backend authors.
 
+#[doc(hidden)]
+pub mod bundle;
 mod certificates;
 mod client;
 mod error;
@@ -12,6 +14,7 @@ mod flaw;
 #[doc(hidden)]
 pub mod pem;
 mod provider;
+mod system;
 mod tls;
 mod verification;
 

@@ -235,7 +235,7 @@ impl Pool {
         if let Some(plugin) = &cluster.plugin {
             config.auth_info.exec = None;
             let credential = plugin.log_in(|json| async move { Ok(Credential::parse(&json)) }).await?;
-            credential.set_certificate(&mut config.auth_info);
+            credential.set_certificate(&mut config.auth_info)?;
         }
 
         if let Some(endpoint) = &endpoint {

@@ -4,6 +4,7 @@
 //! malformed UTF-16. Its parse errors quote their input, so they are never passed on.
 
 use std::path::{MAIN_SEPARATOR, Path, PathBuf};
+use std::sync::Arc;
 use std::{env, fs};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -11,7 +12,7 @@ use http::HeaderValue;
 use kube::Config;
 use kube::config::{AuthInfo, Kubeconfig, KubeconfigError};
 use leasehold_core::backend::{BackendError, CredentialFile, Secret};
-use leasehold_tls::pem;
+use leasehold_tls::{bundle, pem};
 use secrecy::ExposeSecret;
 
 use super::error::invalid_config;
@@ -40,13 +41,29 @@ pub(super) fn load(path: Option<PathBuf>, context: Option<String>) -> Result<Con
 
     // A damaged file must not select the Pod's cluster, whose locks would exclude nobody.
     if !is_named && kubeconfig.current_context.is_none() {
-        return Config::incluster().map_err(|_| {
-            invalid_config("neither ~/.kube/config nor the in-cluster configuration can be used")
-        });
+        return in_cluster();
     }
 
     embed_certificates(&mut kubeconfig)?;
     Config::try_from(kubeconfig).map_err(explain)
+}
+
+fn in_cluster() -> Result<Config> {
+    let config = Config::incluster()
+        .map_err(|_| invalid_config("neither ~/.kube/config nor the in-cluster configuration can be used"))?;
+
+    // `kube` rereads this file itself, so we can only check it.
+    if let Some(path) = &config.root_cert_file {
+        let what = "the service account's ca.crt";
+        encode_bundle(what, &read_file(what, path)?)?;
+    }
+    Ok(config)
+}
+
+/// Returns the certificates in `text` as the value of a `-data` field.
+pub(super) fn encode_bundle(what: &str, text: &[u8]) -> Result<String> {
+    let blocks = bundle::normalize(what, text).map_err(|error| invalid_config(error.message()))?;
+    Ok(BASE64_STANDARD.encode(blocks))
 }
 
 /// Opens a user's `tokenFile`. Blocks the current thread.
@@ -128,22 +145,28 @@ fn embed_certificates(kubeconfig: &mut Kubeconfig) -> Result<()> {
     if let Some(cluster) = cluster.and_then(|named| named.cluster.as_mut()) {
         let data = cluster.certificate_authority_data.as_deref();
         cluster.certificate_authority_data =
-            embed("certificate-authority", data, cluster.certificate_authority.take())?;
+            embed_bundle("certificate-authority", data, cluster.certificate_authority.take())?;
     }
 
     let user = auth_infos.iter_mut().find(|named| Some(&named.name) == context.user.as_ref());
     if let Some(user) = user.and_then(|named| named.auth_info.as_mut()) {
         let data = user.client_certificate_data.as_deref();
-        user.client_certificate_data = embed("client-certificate", data, user.client_certificate.take())?;
+        user.client_certificate_data =
+            embed_bundle("client-certificate", data, user.client_certificate.take())?;
 
         let data = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
-        user.client_key_data = embed("client-key", data, user.client_key.take())?.map(Into::into);
+        let key = read_pem("client-key", data, user.client_key.take())?;
+        user.client_key_data = key.map(|key| BASE64_STANDARD.encode(key).into());
     }
     Ok(())
 }
 
-/// Returns the PEM text of `field` in base64, from its `data` or else from the file at `path`.
-fn embed(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option<String>> {
+fn embed_bundle(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option<String>> {
+    read_pem(field, data, path)?.map(|text| encode_bundle(field, &text)).transpose()
+}
+
+/// Returns the PEM text of `field`, from its `data` or else from the file at `path`.
+fn read_pem(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option<Arc<[u8]>>> {
     let content = if let Some(data) = data.filter(|data| !data.is_empty()) {
         let unwrapped: String = data.split_whitespace().collect();
         let content = BASE64_STANDARD.decode(unwrapped);
@@ -167,7 +190,7 @@ fn embed(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option
     if pem::is_encrypted(&text) {
         return Err(invalid_config(format!("{field} has a passphrase; remove it with `openssl pkey`")));
     }
-    Ok(Some(BASE64_STANDARD.encode(text)))
+    Ok(Some(text))
 }
 
 fn read_file(what: &str, path: &Path) -> Result<Vec<u8>> {
@@ -185,7 +208,6 @@ fn decode(what: &str, content: &[u8]) -> Result<String> {
 fn explain(error: KubeconfigError) -> BackendError {
     match error {
         KubeconfigError::CurrentContextNotSet => invalid_config("the kubeconfig has no current-context"),
-        KubeconfigError::ParseCertificates(_) => invalid_config("certificate-authority is not valid PEM"),
         error => invalid_config(error),
     }
 }

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::error::unauthenticated;
+use super::kubeconfig::encode_bundle;
 use crate::Result;
 
 /// How long before a credential expires to rerun the plugin. This is also the minimum delay before
@@ -43,11 +44,13 @@ impl Credential {
         serde_json::from_str(json).unwrap_or_default()
     }
 
-    pub(super) fn set_certificate(self, user: &mut AuthInfo) {
+    pub(super) fn set_certificate(self, user: &mut AuthInfo) -> Result<()> {
         if let (Some(certificate), Some(key)) = (self.client_certificate_data, self.client_key_data) {
-            user.client_certificate_data = Some(STANDARD.encode(certificate));
+            let chain = encode_bundle("the credential plugin's certificate", certificate.as_bytes())?;
+            user.client_certificate_data = Some(chain);
             user.client_key_data = Some(STANDARD.encode(key).into());
         }
+        Ok(())
     }
 
     /// Returns `None` if there is no expiry time in UTC, in which case the credential is only

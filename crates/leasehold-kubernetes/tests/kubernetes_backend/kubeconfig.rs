@@ -116,6 +116,7 @@ async fn an_unusable_kubeconfig_is_explained_without_its_secrets() {
         ("one-line", block("PRIVATE KEY").replace('\n', " ")),
         ("encrypted", block("ENCRYPTED PRIVATE KEY")),
         ("mismatched", block("CERTIFICATE").replace("END CERTIFICATE", "END hunter2")),
+        ("trusted", authority.pem.clone() + &block("TRUSTED CERTIFICATE")),
         ("text", "hunter2".into()),
     ] {
         fs::write(dir.path().join(name), text).unwrap();
@@ -134,6 +135,8 @@ async fn an_unusable_kubeconfig_is_explained_without_its_secrets() {
         (insecure, "client-certificate: cert\nclient-key: encrypted", "passphrase"),
         ("certificate-authority: text", "token: hunter2", "certificate-authority is not in PEM format"),
         ("certificate-authority: mismatched", "token: hunter2", "certificate-authority is not valid PEM"),
+        ("certificate-authority: trusted", "token: hunter2", "block 2 (TRUSTED CERTIFICATE)"),
+        (insecure, "client-certificate: trusted", "block 2 (TRUSTED CERTIFICATE)"),
         (&format!("proxy-url: ftp://me:hunter2@{server}"), "token: hunter2", "proxy"),
     ] {
         assert_explained(&path, yaml(&server, cluster, user).as_bytes(), cause).await;

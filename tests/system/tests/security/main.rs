@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod application;
+mod bundles;
 mod etcd;
 mod fixture;
 mod hostile;
