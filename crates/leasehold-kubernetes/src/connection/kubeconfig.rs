@@ -15,6 +15,7 @@ use leasehold_core::backend::{BackendError, CredentialFile, Secret};
 use leasehold_tls::{bundle, pem};
 use secrecy::ExposeSecret;
 
+use super::empty_fields;
 use super::error::invalid_config;
 use crate::Result;
 
@@ -37,7 +38,7 @@ pub(super) fn load(path: Option<PathBuf>, context: Option<String>) -> Result<Con
     for path in &paths {
         kubeconfig = kubeconfig.merge(read(path)?).map_err(explain)?;
     }
-    kubeconfig.current_context = context.or(kubeconfig.current_context).filter(|name| !name.is_empty());
+    kubeconfig.current_context = context.filter(|name| !name.is_empty()).or(kubeconfig.current_context);
 
     // A damaged file must not select the Pod's cluster, whose locks would exclude nobody.
     if !is_named && kubeconfig.current_context.is_none() {
@@ -99,17 +100,13 @@ fn read(path: &Path) -> Result<Kubeconfig> {
     let what = CredentialFile::describe("the kubeconfig", path);
     let text = decode(&what, &read_file(&what, path)?)?;
 
-    let mut kubeconfig = Kubeconfig::from_yaml(&text).map_err(|error| match error {
-        KubeconfigError::Parse(error) => {
-            let place = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
-            invalid_config(format!(
-                "{what} has invalid YAML or an unexpected value{}",
-                place.unwrap_or_default()
-            ))
-        }
-        error => explain(error),
+    let documents = empty_fields::parse_kubeconfig(&text).map_err(|error| {
+        let place = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+        invalid_config(format!("{what} has invalid YAML or an unexpected value{}", place.unwrap_or_default()))
     })?;
 
+    let merged = documents.into_iter().try_fold(Kubeconfig::default(), Kubeconfig::merge);
+    let mut kubeconfig = merged.map_err(explain)?;
     resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
     Ok(kubeconfig)
 }
@@ -130,7 +127,7 @@ fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
         paths.extend(command.filter(|command| command.contains(MAIN_SEPARATOR)));
     }
 
-    for path in paths.into_iter().filter(|path| !path.is_empty()) {
+    for path in paths {
         *path = directory.join(&*path).to_string_lossy().into_owned();
     }
 }
@@ -167,11 +164,11 @@ fn embed_bundle(field: &str, data: Option<&str>, path: Option<String>) -> Result
 
 /// Returns the PEM text of `field`, from its `data` or else from the file at `path`.
 fn read_pem(field: &str, data: Option<&str>, path: Option<String>) -> Result<Option<Arc<[u8]>>> {
-    let content = if let Some(data) = data.filter(|data| !data.is_empty()) {
+    let content = if let Some(data) = data {
         let unwrapped: String = data.split_whitespace().collect();
         let content = BASE64_STANDARD.decode(unwrapped);
         content.map_err(|_| invalid_config(format!("{field}-data is not valid base64")))?
-    } else if let Some(path) = path.filter(|path| !path.is_empty()) {
+    } else if let Some(path) = path {
         // The path is left out, because it may be a key that was pasted into the wrong field.
         read_file(&format!("the {field} file"), path.as_ref())?
     } else {

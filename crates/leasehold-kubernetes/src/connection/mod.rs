@@ -13,6 +13,7 @@
 //! 6. Dropping a request closes its connection. A write may still be applied.
 
 mod connector;
+mod empty_fields;
 mod error;
 mod error_page;
 mod kubeconfig;

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::empty_fields;
 use super::error::unauthenticated;
 use super::kubeconfig::encode_bundle;
 use crate::Result;
@@ -65,7 +66,8 @@ impl Credential {
 pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
     Secret::from_callback(async move || -> Result<_> {
         let output = run(&plugin).await?;
-        let document: Value = serde_saphyr::from_str(&output).unwrap_or_default();
+        let mut document: Value = serde_saphyr::from_str(&output).unwrap_or_default();
+        empty_fields::remove(&mut document);
         let json = document["status"].to_string();
 
         let credential = Credential::parse(&json);

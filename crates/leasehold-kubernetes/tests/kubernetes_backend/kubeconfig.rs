@@ -88,6 +88,44 @@ async fn files_work_in_each_encoding_and_with_line_ends_after_values() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn empty_fields_are_unset() {
+    let fixture = Fixture::new().await;
+    let dir = fixture.api().dir().join(&fixture.namespace);
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("token"), "app").unwrap();
+
+    let empty = |names: &str| names.split(' ').map(|name| format!("{name}: ''\n")).collect::<String>();
+    let first = "current-context: ''\nkind: ''\ncontexts: [{name: b, context: {cluster: '', user: ''}}]";
+    let cluster =
+        empty("tls-server-name proxy-url certificate-authority-data") + "certificate-authority: ../ca.crt";
+    let unset = empty("token username password as as-uid client-certificate client-key-data");
+
+    // The plugin only prints a token if it gets its empty argument and variable.
+    let plugin = r#"tokenFile: ''
+exec:
+  command: sh
+  interactiveMode: ''
+  env: [{name: EMPTY, value: ''}]
+  args:
+  - -c
+  - 'test $#${EMPTY-x} = 1 && echo "status: {token: app, clientCertificateData: \"\", clientKeyData: \"\"}"'
+  - sh
+  - ''
+"#;
+
+    for user in ["tokenFile: token", plugin] {
+        let second = yaml(&fixture.api().endpoint(), &cluster, &format!("{unset}{user}"));
+        fs::write(dir.join("config"), format!("{first}\n---\nkind: Config\n{second}")).unwrap();
+
+        let connected = fixture.try_connect(dir.join("config"), HOUR).await;
+
+        let coordinator = connected.unwrap_or_else(|error| panic!("{user}: {error}"));
+        coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
+    }
+}
+
 async fn assert_explained(path: &Path, content: &[u8], cause: &str) {
     fs::write(path, content).unwrap();
 
@@ -146,6 +184,11 @@ async fn an_unusable_kubeconfig_is_explained_without_its_secrets() {
     assert_explained(&path, &[&utf16[..], b"\n"].concat(), "UTF-16").await;
     assert_explained(&path, &utf16[2..], "byte order mark").await;
     assert_explained(&path, b"", "no current-context").await;
+
+    // The error shows that the second document's context and the token file were chosen.
+    let second = yaml(&server, insecure, "token: ''\ntokenFile: missing");
+    let documents = format!("current-context: ''\n---\n{second}");
+    assert_explained(&path, documents.as_bytes(), "the token file cannot be read").await;
 }
 
 #[tokio::test]
