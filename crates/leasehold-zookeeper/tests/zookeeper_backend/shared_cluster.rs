@@ -194,6 +194,16 @@ async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
             ops.create(&format!("{path}/{name}"), b"data", &persistent).await.unwrap();
         }
 
+        // Service registrations are ephemeral, just like entries.
+        let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+        let registrations = [
+            "0f8fad5bd9cb469fa16570867728950e__party__",
+            "_c_0f8fad5b-d9cb-469f-a165-70867728950e-member-0000000003",
+        ];
+        for name in registrations {
+            ops.create(&format!("{path}/{name}"), b"10.0.0.7:80", &ephemeral).await.unwrap();
+        }
+
         let operator = app.admin().layout(layout);
         for expected in [Released::ByForce, Released::WasFree] {
             assert_eq!(operator.force_release(Recipe::Mutex, &path, "ops").await.unwrap(), expected);
@@ -201,7 +211,7 @@ async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
 
         let mut left = ops.list_children(&path).await.unwrap();
         left.sort();
-        assert_eq!(left, data);
+        assert_eq!(left, [&registrations[..], &data].concat());
     }
 }
 
