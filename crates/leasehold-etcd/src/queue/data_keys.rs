@@ -7,7 +7,7 @@
 use std::iter;
 
 use etcd_client::KeyValue;
-use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, quoted};
 
 /// The lease ID that etcd reports for an ordinary key.
 const NO_LEASE: i64 = 0;
@@ -28,7 +28,7 @@ pub(super) fn check_not_data(
     let others = listed.iter().filter(|kv| may_be_data(kv) && kv.key() != found.key());
     let mut refused = iter::once(found).chain(others);
     let named = refused.by_ref().take(MAX_NAMED_KEYS);
-    let names: Vec<_> = named.map(|kv| format!("{:?}", String::from_utf8_lossy(kv.key()))).collect();
+    let names: Vec<_> = named.map(|kv| quoted(&String::from_utf8_lossy(kv.key()))).collect();
     let names = match refused.count() {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
