@@ -1,17 +1,14 @@
 //! Updates a cache without a stampede: concurrent misses share a single load, whether the value is
-//! missing or has expired. `capped_profile` also protects the service from a cold cache.
+//! missing or has expired. `profile` falls back to a stale value if the service is overloaded.
 
 use std::time::Duration;
 
 use leasehold::{BoxError, Coordinator, ErrorKind};
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 
 const LIFETIME: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Caps the misses in progress. The guide's "Scaling" page explains how to choose the number.
-static MISSES: Semaphore = Semaphore::const_new(50);
 
 /// Stands in for a cache shared by all processes. Holds a value and its expiry time.
 static CACHE: RwLock<Option<(u32, Instant)>> = RwLock::const_new(None);
@@ -42,29 +39,19 @@ async fn main() -> Result<(), BoxError> {
     sleep(LIFETIME).await;
     println!("served {:?} after it expired", tokio::try_join!(get(), get(), get())?);
 
-    println!("served the profile {:?}", capped_profile(&coordinator, 1).await?);
-    let _all_permits = MISSES.try_acquire_many(50)?;
-    assert_eq!(capped_profile(&coordinator, 2).await?, None);
+    println!("served the profile {:?}", profile(&coordinator, 1).await?);
 
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }
 
 /// Returns `None` if we are too busy and have no stale value. Answer with HTTP 503 in that case.
-async fn capped_profile(coordinator: &Coordinator, user: u64) -> Result<Option<String>, BoxError> {
-    // Check the cache first, so that hits don't need a permit.
-    if let Some(profile) = fresh_value(user).await? {
-        return Ok(Some(profile));
-    }
-    let Ok(_permit) = MISSES.try_acquire() else {
-        return stale_value(user).await;
-    };
-
+async fn profile(coordinator: &Coordinator, user: u64) -> Result<Option<String>, BoxError> {
     let flight = coordinator.single_flight(format!("profile/{user}"));
     let call = flight.try_get_or_load_for(TIMEOUT, move || fresh_value(user), move |_| load_and_store(user));
     match call.await {
         Ok(profile) => Ok(Some(profile?)),
         Err(error) => match error.kind() {
-            // Someone else is loading, the service is down, or the ZooKeeper session is full.
+            // Someone else is loading, the service is down or overloaded, or the session is full.
             ErrorKind::Busy | ErrorKind::Unavailable | ErrorKind::TooLarge => stale_value(user).await,
             _ => Err(error.into()),
         },

@@ -129,6 +129,11 @@ impl ConcurrencyLimiter {
         self.take_slot(lane)
     }
 
+    /// Returns `true` if replies with this latency add slots, so that waiters will soon get through.
+    pub(crate) fn can_grow(&self, latency: Duration) -> bool {
+        latency < self.fast_latency && self.state.lock().size < self.max_size
+    }
+
     async fn wait_for_slot(&self, lane: Lane) -> Result<Slot<'_>, BackendError> {
         let since = Instant::now();
         let waiters = &self.waiters[lane as usize];
@@ -185,6 +190,10 @@ enum Outcome {
 }
 
 impl Slot<'_> {
+    pub(crate) fn taken_at(&self) -> Instant {
+        self.since
+    }
+
     /// Marks the request as possibly served from a cache, in which case a fast reply says nothing
     /// about the service.
     pub(crate) fn maybe_cached(mut self) -> Self {

@@ -372,6 +372,19 @@ pub(super) fn renewal_late(origin: Origin, session: &dyn Session, remaining: Dur
     });
 }
 
+pub(super) fn shedding_started(origin: Origin, cap: usize, patience: Duration) {
+    let backend = origin.backend;
+    let patience = patience.as_secs_f64();
+    origin
+        .delivery
+        .deliver(&EVENTS, move || warn!(target: TARGET, backend, cap, patience, "shedding started"));
+}
+
+pub(super) fn shedding_stopped(origin: Origin) {
+    let backend = origin.backend;
+    origin.delivery.deliver(&EVENTS, move || info!(target: TARGET, backend, "shedding stopped"));
+}
+
 #[cfg(feature = "signal")]
 pub(crate) fn signal_received() {
     super::Delivery::Queued.deliver(&EVENTS, || info!(target: TARGET, "shutdown signal received"));

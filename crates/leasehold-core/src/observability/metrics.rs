@@ -16,6 +16,8 @@ const HOLD: &str = "leasehold_hold_seconds";
 const HOLDS: &str = "leasehold_holds";
 const WAITERS: &str = "leasehold_waiters";
 const LONG_WAITERS: &str = "leasehold_long_waiters";
+const SHED_CALLS: &str = "leasehold_shed_calls_total";
+const SHEDDING: &str = "leasehold_shedding_coordinators";
 const LOSSES: &str = "leasehold_losses_total";
 const WORK_FAILURES: &str = "leasehold_work_failures_total";
 const UNCLAIMED_ITEMS: &str = "leasehold_unclaimed_items";
@@ -57,6 +59,8 @@ pub fn describe_metrics() {
     describe_gauge!(HOLDS, Unit::Count, "Current holds.");
     describe_gauge!(WAITERS, Unit::Count, "Acquisitions waiting for other contenders.");
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
+    describe_counter!(SHED_CALLS, Unit::Count, "Acquisitions that were shed because of overload.");
+    describe_gauge!(SHEDDING, Unit::Count, "Coordinators that cap their requests because of overload.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
 
     describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
@@ -97,6 +101,8 @@ pub(super) fn start_at_zero(origin: Origin) {
         }
     }
 
+    start(Series::counter(SHED_CALLS, &[backend]));
+    start(Series::gauge(SHEDDING, &[backend]));
     start(Series::counter(LATE_RENEWALS, &[backend]));
     start(Series::gauge(UNCLAIMED_ITEMS, &[backend]));
     start(Series::gauge(OFFERING_MEMBERS, &[backend]));
@@ -126,6 +132,10 @@ pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
 
     let labels = [("backend", reporter.backend()), ("kind", reporter.kind), ("outcome", name)];
     Series::counter(ACQUISITIONS, &labels).add(reporter.origin.delivery, 1);
+}
+
+pub(super) fn call_shed(reporter: &Reporter) {
+    Series::counter(SHED_CALLS, &[("backend", reporter.backend())]).add(reporter.origin.delivery, 1);
 }
 
 pub(super) fn hold_began(reporter: &Reporter) {
@@ -206,6 +216,10 @@ impl Drop for GaugeGuard {
 
 pub(super) fn track_withdrawal(origin: Origin) -> GaugeGuard {
     GaugeGuard::begin(WITHDRAWALS, origin, None)
+}
+
+pub(super) fn track_shedding(origin: Origin) -> GaugeGuard {
+    GaugeGuard::begin(SHEDDING, origin, None)
 }
 
 pub(super) fn track_waiter(reporter: &Reporter) -> GaugeGuard {

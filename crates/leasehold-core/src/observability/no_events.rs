@@ -107,6 +107,10 @@ pub(super) fn session_closed(_: Origin, _: &dyn Session) {}
 
 pub(super) fn renewal_late(_: Origin, _: &dyn Session, _: Duration) {}
 
+pub(super) fn shedding_started(_: Origin, _: usize, _: Duration) {}
+
+pub(super) fn shedding_stopped(_: Origin) {}
+
 #[cfg(feature = "signal")]
 pub(crate) fn signal_received() {}
 

@@ -9,6 +9,8 @@ pub(super) fn start_at_zero(_: Origin) {}
 
 pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
 
+pub(super) fn call_shed(_: &Reporter) {}
+
 pub(super) fn hold_began(_: &Reporter) {}
 
 pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
@@ -20,6 +22,10 @@ pub(super) fn schedule_event(_: &Reporter, _: &ScheduleEvent) {}
 pub(crate) struct GaugeGuard;
 
 pub(super) fn track_withdrawal(_: Origin) -> GaugeGuard {
+    GaugeGuard
+}
+
+pub(super) fn track_shedding(_: Origin) -> GaugeGuard {
     GaugeGuard
 }
 

@@ -314,15 +314,6 @@ impl Mutex {
         Ok(MutexGuard { inner })
     }
 
-    /// Acquires the mutex as a member of a quorum lock.
-    pub(crate) async fn acquire_internal(
-        &self,
-        operation: &'static str,
-        timeout: AcquireTimeout,
-    ) -> Result<Option<HeldGuard>, Error> {
-        self.key.acquire_internal(self.acquire_options(operation, timeout)).await
-    }
-
     pub(crate) fn key(&self) -> &KeyHandle {
         &self.key
     }

@@ -1,5 +1,6 @@
 //! The parts of an acquisition that never change.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -39,6 +40,14 @@ impl Acquisition {
 
     pub(super) fn options(&self) -> &AcquireOptions {
         &self.request.options
+    }
+
+    /// Waits until a call that outlives its caller is dropped. Never completes for other calls.
+    pub(super) async fn wait_dropped(&self) {
+        let Some(dropped_after) = &self.options().dropped_after else { return pending().await };
+
+        // Boxed, because the future would enlarge every acquisition task.
+        Box::pin(dropped_after.wait()).await;
     }
 
     /// Returns the entry for a new attempt, without sending a request.

@@ -40,6 +40,7 @@
 //! | [`deadline`] | the caller's timeout |
 //! | [`queue_places`](crate::engine::queue_places) | the bound on waiting entries |
 //! | [`entry_budget`](crate::engine::entry_budget) | extra places for readers |
+//! | [`overload`](crate::engine::overload) | load shedding |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
 //! | [`semaphore_waiters`](crate::engine::semaphore_waiters) | the waiters of a semaphore |

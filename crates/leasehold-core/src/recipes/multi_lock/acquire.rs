@@ -235,7 +235,12 @@ impl<'a> MultiAcquire<'a> {
 
     fn options(&self, member: &OrderedMember<'_>, timeout: AcquireTimeout) -> AcquireOptions {
         let handoff_at = self.last_busy.map(|busy| busy.seen_at);
-        AcquireOptions { handoff_at, ..member.mutex.acquire_options(self.operation, timeout) }
+        let is_continuation = !self.acquired.is_empty();
+        AcquireOptions {
+            handoff_at,
+            is_continuation,
+            ..member.mutex.acquire_options(self.operation, timeout)
+        }
     }
 
     /// Returns the options for a request in a batch. It gives up after the request timeout, so that

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::QuorumLock;
 use super::maintenance::QuorumMaintenance;
 use crate::client::held_guard::HeldGuard;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::any_lost;
 use crate::engine::queue_places::{Admission, QueuePlace};
 use crate::error::{Error, ErrorKind};
@@ -69,14 +70,17 @@ pub(super) struct MemberRequest {
 }
 
 impl MemberRequest {
+    /// Creates a request. It `is_continuation` if the caller already holds another member.
     pub(super) fn new(
         lock: &QuorumLock,
         index: usize,
         operation: &'static str,
         acquire_timeout: AcquireTimeout,
+        is_continuation: bool,
     ) -> Self {
         let mutex = lock.members[index].mutex.clone();
-        let response = async move { mutex.acquire_internal(operation, acquire_timeout).await }.boxed();
+        let options = AcquireOptions { is_continuation, ..mutex.acquire_options(operation, acquire_timeout) };
+        let response = async move { mutex.key().acquire_internal(options).await }.boxed();
         Self { index, response }
     }
 }
@@ -208,7 +212,9 @@ impl<'a> QuorumAcquire<'a> {
     async fn try_all_members(&mut self, when_busy: WhenBusy) {
         self.responses.fill_with(|| MemberResponse::None);
         self.pending = (0..self.responses.len())
-            .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
+            .map(|index| {
+                MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate, false)
+            })
             .collect();
 
         let deadline = deadline_after(Instant::now(), self.lock.member_timeout);
@@ -247,7 +253,9 @@ impl<'a> QuorumAcquire<'a> {
             (0..self.responses.len()).filter(|index| self.responses[*index].is_reachable()).collect();
 
         while let Some(index) = order.pop_front() {
-            let request = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
+            let is_continuation = !self.acquired.is_empty();
+            let request =
+                MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never, is_continuation);
             let unresponsive = self.lock.members[index].wait_unresponsive(self.lock.member_timeout);
             tokio::pin!(request, unresponsive);
 

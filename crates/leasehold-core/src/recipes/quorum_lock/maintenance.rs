@@ -164,7 +164,7 @@ impl QuorumMaintenance {
             return;
         }
 
-        let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never);
+        let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never, true);
         let acquisition = async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::detach::DroppedAfter;
@@ -10,6 +11,7 @@ use crate::client::flights::{EventCounts, Flight, FlightHandle, Phase};
 use crate::client::held_guard::HeldGuard;
 use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyPath;
+use crate::engine::overload::SHED_DETAIL;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 
@@ -41,7 +43,7 @@ pub(super) struct Caller<'a> {
     lock: &'a KeyHandle,
     operation: &'static str,
     deadline: Deadline,
-    dropped_after: &'a DroppedAfter,
+    dropped_after: &'a Arc<DroppedAfter>,
     handle: FlightHandle<'a>,
     ticket: u64,
     has_recent_reply: bool,
@@ -59,7 +61,7 @@ impl<'a> Caller<'a> {
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
-        dropped_after: &'a DroppedAfter,
+        dropped_after: &'a Arc<DroppedAfter>,
     ) -> Self {
         let handle = lock.coordinator().flights().join(path);
 
@@ -139,7 +141,8 @@ impl<'a> Caller<'a> {
                 let operation = self.operation;
                 let path = self.handle.path.clone();
                 let flight = self.handle.flight.clone();
-                Requests { lock, operation, path, flight }.spawn(task);
+                let dropped_after = self.dropped_after.clone();
+                Requests { lock, operation, path, flight, dropped_after }.spawn(task);
             }
 
             tokio::select! {
@@ -180,6 +183,11 @@ impl<'a> Caller<'a> {
         let awaits_running_try = is_oldest && flight.phase == Phase::Trying;
         if is_dropped && !awaits_running_try {
             return Some(Ok(Step::GiveUp));
+        }
+
+        let overload = &self.lock.coordinator().engine().overload;
+        if is_expired && flight.phase == Phase::Trying && overload.is_deferring(&self.handle.path) {
+            return error(ErrorKind::Unavailable, SHED_DETAIL);
         }
 
         let is_non_blocking = self.deadline.remaining() == Some(AcquireTimeout::Immediate);

@@ -67,6 +67,10 @@
 //! 12. **A loaded value doesn't wait for the service.** The hold ends locally as soon as the
 //!     release starts, which wakes the flight's waiters. The loader waits [`MAX_RELEASE_WAIT`] at
 //!     most, and then leaves the withdrawal to the hold's task, just as a dropped guard would.
+//!     Under overload it doesn't wait at all, because its caller has little time left.
+//! 13. **A dropped call counts as having given up**, even while it awaits its reply, so that the
+//!     [overload control](crate::engine::overload) can see a backlog. If its attempt hasn't been
+//!     sent yet, the round ends without it, and any other caller starts a new one.
 
 mod caller;
 mod detach;
@@ -74,6 +78,7 @@ mod holder_gone;
 mod requests;
 
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -223,7 +228,8 @@ impl SingleFlight {
     ///   waiting, or if the service replied in the 100 ms before the cache miss. Such a call fails
     ///   when a later call misses the cache and discovers the outage. If that never happens, the
     ///   waiting call fails once the session is lost and a new one can't be opened. This takes
-    ///   about one TTL plus the connect timeout.
+    ///   about one TTL plus the connect timeout. A call that times out while it is being
+    ///   [shed](crate::CoordinatorBuilder::shed_load) gets this error too.
     /// - [`ErrorKind::Closed`] if the coordinator shuts down before the call starts waiting or
     ///   while it waits. A load that is already running has until the end of the grace period to
     ///   finish.
@@ -434,9 +440,11 @@ impl SingleFlight {
         };
 
         // The value is valid even if the release fails. Dropping the release doesn't cancel it.
+        let is_overloaded = self.lock.coordinator().engine().overload.has_cap();
         tokio::select! {
             biased;
             _ = guard.release() => {}
+            () = ready(()), if is_overloaded => {}
             () = self.lock.sleep(MAX_RELEASE_WAIT) => {}
         }
         Ok(value)

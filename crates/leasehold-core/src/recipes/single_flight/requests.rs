@@ -2,11 +2,13 @@
 //! correctness argument.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::detach::DroppedAfter;
 use super::holder_gone::HolderGone;
 use crate::client::flights::{Flight, Phase};
 use crate::client::held_guard::HeldGuard;
@@ -14,7 +16,7 @@ use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
 use crate::engine::acquisition::AcquireOptions;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::observability::CallerSpan;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -46,6 +48,8 @@ pub(super) struct Requests {
     pub(super) operation: &'static str,
     pub(super) path: KeyPath,
     pub(super) flight: watch::Sender<Flight>,
+    /// Belongs to the call that started the task.
+    pub(super) dropped_after: Arc<DroppedAfter>,
 }
 
 impl Requests {
@@ -87,7 +91,11 @@ impl Requests {
     }
 
     async fn round(&self, parent: CallerSpan) -> Result<(), Error> {
-        let mut grant = parent.apply(self.acquire(AcquireTimeout::Immediate, None)).await?;
+        let mut grant = match parent.apply(self.try_acquire()).await {
+            // Our caller was dropped before anything was sent. Any other caller starts a new round.
+            Err(error) if error.kind() == ErrorKind::Stopped => return Ok(()),
+            result => result?,
+        };
         if grant.is_none() {
             grant = self.unless_unreachable(self.wait_behind_holder(parent)).await?;
         }
@@ -114,14 +122,14 @@ impl Requests {
         });
 
         if busy_attempts >= MAX_BUSY_ATTEMPTS {
-            return parent.apply(self.acquire(AcquireTimeout::Never, None)).await;
+            return parent.apply(self.acquire(None)).await;
         }
 
         // We may still be waiting after the original caller has gone, so don't keep its span open.
         drop(parent);
         let in_queue = async {
             sleep(LONG_WAIT).await;
-            self.acquire(AcquireTimeout::Never, Some(now)).await
+            self.acquire(Some(now)).await
         };
         tokio::select! {
             biased;
@@ -192,12 +200,17 @@ impl Requests {
         Ok(())
     }
 
-    async fn acquire(
-        &self,
-        timeout: AcquireTimeout,
-        waiting_since: Option<Instant>,
-    ) -> Result<Option<HeldGuard>, Error> {
-        let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, timeout);
+    async fn try_acquire(&self) -> Result<Option<HeldGuard>, Error> {
+        let mut options =
+            AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, AcquireTimeout::Immediate);
+        if self.lock.coordinator().engine().overload.is_enabled() {
+            options.dropped_after = Some(self.dropped_after.clone());
+        }
+        self.lock.acquire_internal(options).await
+    }
+
+    async fn acquire(&self, waiting_since: Option<Instant>) -> Result<Option<HeldGuard>, Error> {
+        let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, AcquireTimeout::Never);
         self.lock.acquire_internal(AcquireOptions { waiting_since, ..options }).await
     }
 

@@ -1,0 +1,279 @@
+//! Load shedding: a cap on a coordinator's unanswered enqueues, which only exists under overload.
+//!
+//! If calls with a timeout arrive faster than the service can answer them, the backlog outgrows the
+//! timeout, and every reply goes to a caller that has left. The cap keeps the excess inside the
+//! process, where a caller that gives up costs the service nothing.
+//!
+//! # Implementation
+//!
+//! The [`controller`] decides on the cap, and [`deferred`] decides who goes next.
+//!
+//! 1. **Each enqueue has a [`Turn`], which is either *admitted* or *deferred*.** An admitted turn
+//!    counts towards the cap until it is dropped. A call is *shed* if it stops while it is deferred.
+//! 2. **A call is only deferred until it is twice as old as the [patience](controller)**, and not
+//!    at all if it is known to wait longer. Its age includes a wait for a place or in an earlier
+//!    session, so the cap never limits the rate at which a lock's backlog clears.
+//! 3. **A call never overtakes a deferred call for the same lock** that still has time. One that
+//!    mustn't be deferred admits those calls first.
+//! 4. **No missed wake-ups.** A single mutex protects the state, and it is never held across an
+//!    await or a report. Dropping an admitted turn passes its slot on, lifting the cap admits
+//!    everyone, and each deferred turn has its own timer.
+//! 5. **Each cap has a task** that reports it, and lifts it if the calls stop coming. The task ends
+//!    with the cap or the coordinator.
+//! 6. **The cap grants nothing**, so a bug here can't produce two holders.
+
+mod controller;
+mod deferred;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::controller::Controller;
+use self::deferred::{Call, DeferredCalls};
+use crate::contract::key_path::KeyPath;
+use crate::engine::driver::Driver;
+use crate::observability::{self, Origin};
+use crate::util::sync::Mutex;
+
+/// The detail of a shed call's error.
+pub(crate) const SHED_DETAIL: &str =
+    "the service is overloaded, so the call was shed without sending a request";
+
+/// How long a caller is known to wait.
+#[derive(Clone, Copy)]
+pub(crate) enum Patience {
+    Until(Instant),
+    /// The caller has no deadline, but its future may be dropped.
+    Unknown,
+    /// The caller never gives up, or already holds a lock for the same call.
+    Exempt,
+}
+
+/// Decides when a coordinator's enqueues may be sent.
+pub(crate) struct OverloadControl {
+    is_enabled: bool,
+    state: Arc<Mutex<State>>,
+    driver: Driver,
+    origin: Origin,
+}
+
+#[derive(Default)]
+struct State {
+    controller: Controller,
+    /// The number of admitted turns.
+    admitted: usize,
+    deferred: DeferredCalls,
+    next_ticket: u64,
+    /// Dropped when the cap is lifted, which ends the cap's task.
+    cap_task: Option<oneshot::Sender<()>>,
+}
+
+impl OverloadControl {
+    pub(crate) fn new(is_enabled: bool, driver: Driver, origin: Origin) -> Self {
+        Self { is_enabled, state: Arc::default(), driver, origin }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    pub(crate) fn has_cap(&self) -> bool {
+        self.state.lock().controller.cap().is_some()
+    }
+
+    /// Returns `true` if a call for this lock is deferred.
+    pub(crate) fn is_deferring(&self, path: &KeyPath) -> bool {
+        self.state.lock().deferred.has_call_for(path)
+    }
+
+    /// Admits or defers the enqueue of a call that began at `since`.
+    pub(crate) fn arrive(&self, path: &KeyPath, since: Instant, patience: Patience) -> Turn<'_> {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        state.review_cap(now);
+
+        state.next_ticket += 1;
+        let ticket = state.next_ticket;
+        let mut turn = Turn { control: self, ticket, since, admitted_at: now, deferral: None };
+
+        if state.controller.cap().is_none() {
+            state.admitted += 1;
+        } else {
+            turn.deferral = state.admit_or_defer(ticket, Call { path: path.clone(), since, patience }, now);
+        }
+        turn
+    }
+}
+
+impl State {
+    /// Handles a call that arrives under a cap. Returns `None` if it can go ahead immediately.
+    fn admit_or_defer(&mut self, ticket: u64, call: Call, now: Instant) -> Option<Deferral> {
+        let max_age = self.controller.patience() * 2;
+        let time_limit = max_age.saturating_sub(now - call.since);
+        let is_patient = match call.patience {
+            Patience::Until(deadline) => deadline > now + max_age,
+            Patience::Unknown => time_limit.is_zero(),
+            Patience::Exempt => true,
+        };
+
+        let is_first = self.deferred.first_in_line(&call.path, &self.controller).is_none();
+        if is_first && (is_patient || self.has_free_slot()) {
+            self.admitted += 1;
+            return None;
+        }
+
+        let path = call.path.clone();
+        let admission = self.deferred.insert(ticket, call);
+        if is_patient {
+            while let Some(first) = self.deferred.first_in_line(&path, &self.controller) {
+                self.admit(first);
+            }
+            self.admit(ticket);
+        }
+        self.fill_free_slots();
+        Some(Deferral { admission, time_limit })
+    }
+
+    fn has_free_slot(&self) -> bool {
+        self.controller.cap().is_none_or(|cap| self.admitted < cap)
+    }
+
+    fn fill_free_slots(&mut self) {
+        while self.has_free_slot()
+            && let Some(ticket) = self.deferred.next_for_free_slot(&self.controller)
+        {
+            self.admit(ticket);
+        }
+    }
+
+    /// Admits a turn, unless it has been admitted already.
+    fn admit(&mut self, ticket: u64) {
+        let was_deferred = self.deferred.remove(ticket);
+        if was_deferred {
+            self.admitted += 1;
+        }
+    }
+
+    fn review_cap(&mut self, now: Instant) {
+        self.controller.review(now);
+        self.finish_lifting();
+    }
+
+    /// Admits everyone if the controller has just lifted the cap.
+    fn finish_lifting(&mut self) {
+        if self.cap_task.is_none() || self.controller.cap().is_some() {
+            return;
+        }
+
+        self.cap_task = None;
+        while let Some(oldest) = self.deferred.oldest() {
+            self.admit(oldest);
+        }
+    }
+}
+
+/// An enqueue's place under the cap. Dropping it frees its slot.
+pub(crate) struct Turn<'a> {
+    control: &'a OverloadControl,
+    ticket: u64,
+    since: Instant,
+    admitted_at: Instant,
+    deferral: Option<Deferral>,
+}
+
+struct Deferral {
+    /// Closed when the turn is admitted.
+    admission: oneshot::Receiver<()>,
+    time_limit: Duration,
+}
+
+impl Turn<'_> {
+    /// Returns `true` if the enqueue must [wait](Self::wait).
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.deferral.is_some()
+    }
+
+    /// Waits until the enqueue may be sent.
+    pub(crate) async fn wait(&mut self) {
+        let Some(Deferral { admission, time_limit }) = &mut self.deferral else { return };
+
+        if let Err(TryRecvError::Closed) = admission.try_recv() {
+            // Earlier callers may just have been admitted too, and must run first.
+            yield_now().await;
+        } else {
+            let _ = timeout(*time_limit, admission).await;
+            self.control.state.lock().admit(self.ticket);
+        }
+
+        self.admitted_at = Instant::now();
+        self.deferral = None;
+    }
+
+    /// Records that the caller has stopped waiting for the reply, and returns how long it waited.
+    pub(crate) fn record_give_up(&self) -> Duration {
+        let now = Instant::now();
+        let waited = now - self.since;
+        self.control.state.lock().controller.record_give_up(waited, now);
+        waited
+    }
+
+    /// Records the service's reply. It `is_late` if a backlog may have cost the caller its result.
+    pub(crate) fn record_reply(self, now: Instant, is_late: bool) {
+        let control = self.control;
+        if !control.is_enabled {
+            return;
+        }
+
+        let mut state = control.state.lock();
+        let admitted = state.admitted;
+        state.controller.record_reply(self.admitted_at, now, is_late, admitted);
+        state.finish_lifting();
+
+        if let Some(cap) = state.controller.cap()
+            && state.cap_task.is_none()
+        {
+            let (cap_task, lifted) = oneshot::channel();
+            state.cap_task = Some(cap_task);
+            let patience = state.controller.patience();
+            drop(state);
+
+            let report = observability::shedding_started(control.origin, cap, patience);
+            let watching = lift_when_idle(Arc::downgrade(&control.state), lifted);
+            control.driver.spawn(async move {
+                watching.await;
+                drop(report);
+            });
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let mut state = self.control.state.lock();
+        let was_deferred = state.deferred.remove(self.ticket);
+        if !was_deferred {
+            state.admitted -= 1;
+            state.fill_free_slots();
+        }
+    }
+}
+
+/// Waits until the cap is `lifted`. Arriving calls review the cap, so we only have to do that if
+/// they stop coming.
+async fn lift_when_idle(state: Weak<Mutex<State>>, mut lifted: oneshot::Receiver<()>) {
+    loop {
+        let Some(expiry) = state.upgrade().and_then(|state| state.lock().controller.expiry()) else { return };
+        tokio::select! {
+            biased;
+            _ = &mut lifted => return,
+            () = sleep_until(expiry) => {}
+        }
+
+        let Some(state) = state.upgrade() else { return };
+        state.lock().review_cap(Instant::now());
+    }
+}
