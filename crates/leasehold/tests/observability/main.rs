@@ -16,5 +16,6 @@ mod recording;
 mod reentrancy;
 mod schedules;
 mod sessions;
+mod shedding;
 mod shutdown;
 mod work;

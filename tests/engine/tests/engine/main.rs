@@ -3,7 +3,6 @@
 
 mod backlog;
 mod cohort;
-mod cold_cache;
 mod costs;
 mod deadlocks;
 mod double_barrier;
@@ -31,6 +30,7 @@ mod registers;
 mod reopening;
 mod schedule;
 mod semaphore;
+mod shedding;
 mod single_flight;
 mod single_flight_random;
 mod stalls;

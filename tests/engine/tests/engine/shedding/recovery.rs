@@ -1,0 +1,181 @@
+//! A service with spare capacity that is slow for a while. A cap may be set in vain, but must not
+//! last.
+
+use std::collections::HashSet;
+use std::f64::consts::TAU;
+use std::future::ready;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::time::{sleep, timeout};
+
+use super::model::{AMPLE, Call, Load, Model, uniform};
+use crate::fixture::*;
+
+/// Asserts that no call fails from 1.5 s after the trouble has ended.
+async fn assert_recovers(model: Model, limit: Duration, trouble_ends: Duration) {
+    let recovered = trouble_ends + millis(1500);
+    let load = Load::new(Call::Dropped(limit), few_or_all(200, 400), recovered + secs(1));
+
+    let outcomes = load.start(&model.connect().await).await.unwrap();
+
+    assert_eq!(outcomes.during(recovered..).failures(), 0, "with a limit of {limit:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_after_a_failover_to_a_distant_leader() {
+    for (latency, limit) in [(40, 100), (60, 100), (85, 100), (150, 500), (400, 500)] {
+        let stall = millis(500)..millis(1500);
+        let model = Model::with_latency(move |time, _| {
+            if time < stall.start { millis(2) } else { stall.end.saturating_sub(time) + millis(latency) }
+        });
+
+        assert_recovers(model, millis(limit), millis(1500 + 6 * latency)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_after_repeated_pauses() {
+    let model = Model::with_latency(|time, _| {
+        let in_period = millis(time.as_millis() as u64 % 600);
+        let pause = if time < secs(3) { millis(300).saturating_sub(in_period) } else { Duration::ZERO };
+        pause + millis(30)
+    });
+
+    assert_recovers(model, millis(100), secs(3)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_after_a_slow_second() {
+    for usual in [2..=2, 60..=60, 85..=85, 10..=90] {
+        let model = Model::with_latency(move |time, random| {
+            if (millis(500)..millis(1500)).contains(&time) {
+                millis(250)
+            } else {
+                random.millis_in(usual.clone())
+            }
+        });
+
+        assert_recovers(model, millis(100), millis(1500)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hopeless_callers_do_not_harm_the_others_for_long() {
+    for limit in [70, 120, 500] {
+        let model =
+            Model::with_latency(
+                |time, random| if time < millis(300) { millis(2) } else { random.millis_in(48..=52) },
+            );
+        let coordinator = model.connect().await;
+
+        Load::new(Call::Dropped(millis(40)), 450, secs(3)).start(&coordinator);
+        let others = Load::new(Call::Dropped(millis(limit)), 150, secs(3)).start(&coordinator).await.unwrap();
+
+        assert_eq!(others.during(millis(1800)..).failures(), 0, "with a limit of {limit} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_uneven_latency_does_not_keep_the_cap_down() {
+    for round in 1..=few_or_all(1, 10) {
+        let slow = millis(500 + 23 * round)..millis(1500 + 23 * round);
+        let recovered = slow.end + secs(2);
+        let model =
+            Model::with_latency(
+                move |time, random| if slow.contains(&time) { millis(250) } else { random.millis_in(2..=97) },
+            );
+        let coordinator = model.connect().await;
+
+        Load::new(Call::Dropped(millis(35)), 300, secs(7)).start(&coordinator);
+        let others = Load::new(Call::Dropped(millis(100)), 100, secs(7)).start(&coordinator).await.unwrap();
+
+        let percent = others.during(recovered..).success_percent();
+        assert!(percent >= 95, "{percent}% in round {round}");
+    }
+}
+
+/// Returns a service that can only grant 50 locks per second during `slow`.
+fn with_slow_spell(slow: Range<Duration>) -> Model {
+    Model::new(move |time| if slow.contains(&time) { 50 } else { AMPLE }, |_, _| millis(5))
+}
+
+/// More callers pile up than the queue has places, so each of them is late for its turn.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_for_one_lock_clears_after_a_slow_spell() {
+    let spell = few_or_all(secs(10), secs(20));
+    let model = with_slow_spell(secs(2)..spell);
+    let coordinator = model.connect().await;
+
+    Load::new(Call::Dropped(secs(2)), 100, spell).start(&coordinator);
+    let patient = Load { name: Some("ledger"), ..Load::new(Call::Untimed, 50, spell * 4) };
+    let longest = patient.start(&coordinator).await.unwrap().during(spell * 4 - secs(1)..).longest();
+
+    assert!(longest < secs(1), "{longest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_waiters_that_give_up_do_not_delay_everyone() {
+    let model = with_slow_spell(secs(600)..secs(630));
+    let coordinator = model.connect().await;
+    let holder = model.connect().await;
+    let _guards = [holder.mutex("a").lock().await.unwrap(), holder.mutex("b").lock().await.unwrap()];
+    let waiters =
+        ["a", "b"].map(|name| tokio::spawn(Call::Untimed.make(coordinator.clone(), name.to_owned())));
+    sleep(secs(600)).await;
+    Load::new(Call::Dropped(millis(500)), 150, secs(30)).start(&coordinator);
+    sleep(secs(20)).await;
+
+    // The waiters rejoin their queues under the cap, and are cancelled there.
+    assert!(model.service.expire_session(session_of(&coordinator).unwrap()));
+    sleep(millis(500)).await;
+    let untimed = Load::new(Call::Untimed, 100, secs(1)).start(&coordinator);
+    waiters.iter().for_each(|waiter| waiter.abort());
+
+    let longest = untimed.await.unwrap().longest();
+    assert!(longest < secs(8), "{longest:?}");
+}
+
+/// Every write takes longer than the callers wait, so only dropped calls can fill the cache.
+#[tokio::test(start_paused = true)]
+async fn a_cache_warms_up_on_a_slow_disk() {
+    const RATE: u32 = 200;
+    const KEYS: u64 = 500;
+
+    for &(median, sigma) in few_or_all(&[(250, 0.3)][..], &[(120, 0.3), (250, 0.3), (250, 0.8), (500, 0.5)]) {
+        let model = Model::with_latency(move |time, random| {
+            let normal = (-2.0 * uniform(random).ln()).sqrt() * (TAU * uniform(random)).cos();
+            millis(if time < secs(1) { 2 } else { median }).mul_f64((sigma * normal).exp())
+        });
+        let coordinator = model.connect().await;
+        Load::new(Call::Untimed, 40, millis(500)).start(&coordinator);
+        sleep(secs(1)).await;
+
+        let cache = Arc::new(Mutex::new(HashSet::new()));
+        let random = SeededRng::new(2);
+        let mut calls = Vec::new();
+        for _ in 0..RATE * 11 {
+            let key = random.below(KEYS);
+            let flight = coordinator.single_flight(key.to_string());
+            let to_read = cache.clone();
+            let to_fill = cache.clone();
+            let lookup = move || ready(Ok::<_, ()>(to_read.lock().unwrap().contains(&key).then_some(())));
+            let load = async move |_| {
+                sleep(millis(20)).await;
+                to_fill.lock().unwrap().insert(key);
+                Ok(())
+            };
+
+            calls.push(tokio::spawn(async move {
+                timeout(millis(100), flight.get_or_load(lookup, load)).await.is_ok()
+            }));
+            sleep(secs(1) / RATE).await;
+        }
+
+        let last_second = try_join_all(calls.split_off(RATE as usize * 10)).await.unwrap();
+        let percent = 100 * last_second.iter().filter(|is_served| **is_served).count() / last_second.len();
+        assert!(percent >= 80, "{percent}% with a median of {median} ms");
+    }
+}
