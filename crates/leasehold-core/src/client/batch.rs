@@ -7,11 +7,12 @@
 //!    keep a large batch from ever succeeding.
 //! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
 //!    and each later one is limited by the [size](batch::size_after) of the previous reply and by
-//!    the [time](size_within_timeout) that it took.
-//! 3. Dropping the future cancels the batch in flight.
+//!    the [time](batch::size_within) that it took.
+//! 3. A batch that times out may have been too large, so the next has a single read, and later ones
+//!    are at most half as large. If the single read times out too, the service is unavailable.
+//! 4. Dropping the future cancels the batch in flight.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use tokio::time::Instant;
@@ -71,15 +72,27 @@ impl KeyHandle {
     ) -> Result<Vec<Result<BatchAnswer, BackendError>>, Error> {
         let mut all = Vec::with_capacity(unread.len());
         let mut batch_size = batch::FIRST_SIZE;
+        let mut max_size = usize::MAX;
         let request_timeout = self.coordinator().engine().request_timeout;
 
         while !unread.is_empty() {
-            let reads = Arc::<[BatchRead]>::from(&unread[..batch_size.min(unread.len())]);
+            let size = batch_size.min(unread.len());
+            let reads = Arc::<[BatchRead]>::from(&unread[..size]);
             let started = Instant::now();
-            let outcomes = self.read_with_retry(operation, move |live| read(live, reads.clone())).await?;
+            let outcomes = match self.read_with_retry(operation, move |live| read(live, reads.clone())).await
+            {
+                Err(error) if error.is_retryable() && size > 1 => {
+                    batch_size = 1;
+                    max_size = size / 2;
+                    continue;
+                }
+                outcomes => outcomes?,
+            };
 
-            let within_timeout = size_within_timeout(outcomes.len(), started.elapsed(), request_timeout);
-            batch_size = batch::size_after(&outcomes).min(within_timeout);
+            // The time may have been latency, which a very small batch wouldn't save.
+            let within_timeout = batch::size_within(request_timeout / 4, outcomes.len(), started.elapsed())
+                .max(batch::FIRST_SIZE);
+            batch_size = batch::size_after(&outcomes).min(within_timeout).min(max_size);
             unread = &unread[outcomes.len()..];
             all.extend(outcomes);
         }
@@ -89,13 +102,6 @@ impl KeyHandle {
     fn error_at(&self, path: &KeyPath, operation: &'static str, error: BackendError) -> Error {
         self.add_context(Error::from_backend(operation, Arc::new(error))).with_name(path.name())
     }
-}
-
-/// Returns how many reads should take a quarter of the request timeout, given that `reads` took
-/// `elapsed`. The time may have been latency, which a very small batch wouldn't save.
-fn size_within_timeout(reads: usize, elapsed: Duration, request_timeout: Duration) -> usize {
-    let factor = (request_timeout / 4).div_duration_f64(elapsed);
-    ((reads as f64 * factor) as usize).max(batch::FIRST_SIZE)
 }
 
 /// Reads a batch up to the first read that needs a retry, and fails if there is nothing before it.
@@ -114,15 +120,4 @@ async fn read(
         }
     }
     Ok(outcomes)
-}
-
-#[cfg(test)]
-#[test]
-fn a_batch_only_grows_if_its_reply_would_arrive_in_time() {
-    let size_after = |millis| size_within_timeout(16, Duration::from_millis(millis), Duration::from_secs(4));
-
-    assert_eq!(size_after(0), usize::MAX);
-    assert_eq!(size_after(125), 128);
-    assert_eq!(size_after(500), 32);
-    assert_eq!(size_after(3_000), batch::FIRST_SIZE);
 }

@@ -4,6 +4,7 @@
 //! Only reads are sent, so dropping the future or the stream has no effect.
 
 use std::iter;
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 
@@ -26,6 +27,11 @@ pub(crate) fn size_after(outcomes: &[Result<BatchAnswer, BackendError>]) -> usiz
     let total_bytes: usize = answers.clone().map(BatchAnswer::value_bytes).sum();
     let Some(bytes_per_read) = total_bytes.checked_div(answers.count()) else { return FIRST_SIZE };
     (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
+}
+
+/// Returns the size of a batch that should take `time`, given that one of `size` took `elapsed`.
+pub(crate) fn size_within(time: Duration, size: usize, elapsed: Duration) -> usize {
+    (size as f64 * time.div_duration_f64(elapsed)) as usize
 }
 
 /// Returns the outcome of each read, in order.
@@ -79,4 +85,15 @@ async fn read_separately(
         },
     };
     Ok(answer)
+}
+
+#[cfg(test)]
+#[test]
+fn a_batch_only_grows_if_its_reply_would_arrive_in_time() {
+    let size_after = |millis| size_within(Duration::from_secs(1), 16, Duration::from_millis(millis));
+
+    assert_eq!(size_after(0), usize::MAX);
+    assert_eq!(size_after(125), 128);
+    assert_eq!(size_after(500), 32);
+    assert_eq!(size_after(4_000), 4);
 }

@@ -1,6 +1,9 @@
 //! Listings on a service that leaves batches unanswered, so that each item takes its own request.
 
+use std::sync::Mutex;
+
 use futures::future::join_all;
+use leasehold::ErrorKind;
 use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, Operation};
 use leasehold_core::backend::{KeyKind, KeyPath, RegisterWrite};
@@ -22,6 +25,34 @@ async fn a_listing_survives_occasional_failures() {
 
     assert!(queues.iter().all(|queue| queue.contenders.as_ref().unwrap().len() == 1));
     assert_eq!(queues.into_iter().map(|queue| queue.name).collect::<Vec<_>>(), names);
+}
+
+/// Later queues have values so large that the link carries only six of them within the timeout.
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_times_out_is_split() {
+    let (service, [holder, operator]) = setup().await;
+    let names: Vec<_> = (0..24).map(|index| format!("{index:02}")).collect();
+    let _guards = join_all(names.iter().map(async |name| holder.mutex(name).lock().await.unwrap())).await;
+    let idle_at = Mutex::new(Instant::now());
+    service.on_call(move |call| {
+        let is_large = call.path.as_ref().is_some_and(|path| path.name().as_str() >= "16");
+        if call.operation != Operation::Entries || !is_large {
+            return Fault::None;
+        }
+
+        let mut idle_at = idle_at.lock().unwrap();
+        *idle_at = Instant::now().max(*idle_at) + millis(300);
+        Fault::Delay(*idle_at - Instant::now())
+    });
+
+    let queues = operator.admin().queues(Recipe::Mutex, "").await.unwrap();
+    assert_eq!(queues.into_iter().map(|queue| queue.name).collect::<Vec<_>>(), names);
+
+    inject(&service, Operation::Entries, Fault::LoseRequest);
+    let start = Instant::now();
+    let error = operator.admin().queues(Recipe::Mutex, "").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(start.elapsed() <= 2 * REQUEST_TIMEOUT + TICK, "{:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,10 +19,10 @@
 //! 4. **One of several `try_lock` calls for the same members succeeds.** The first member is always
 //!    acquired alone, and the callers that find it busy never touch the others. This doesn't extend
 //!    to sets with different first members, whose batches can each take a member the other needs.
-//! 5. **The cost is linear.** The first batch covers all remaining members. After that, a batch is
-//!    no larger than the run of free members since the last busy one, so the failed batches waste
-//!    at most two attempts per member in total. Where many members are busy, the runs are shorter
-//!    than [`MIN_BATCH`] and there are no more batches.
+//! 5. **The cost is linear in the members that we get to.** After the [first](FIRST_BATCH), a batch
+//!    is no larger than the run of free members since the last busy one, so the failed batches
+//!    waste about one attempt per acquired member. Where many members are busy, the runs are
+//!    shorter than [`MIN_BATCH`] and there are no more batches.
 //! 6. **All members are held at the same time.** After the last member is granted, at time `g`,
 //!    each member is checked. A hold never resumes once it has ended, so a member that passes the
 //!    check was also held at `g`.
@@ -37,9 +37,13 @@
 //!    as long as the engine considers that recent. See [`AcquireOptions::handoff_at`].
 //! 10. **Cancellation.** Dropping the future drops the guards and the requests, each of which
 //!     cleans up on its own driver. The same is true while a failed attempt is being rolled back.
+//! 11. **A slow service doesn't make a batch fail the call.** A batch's requests can time out
+//!     behind each other, so its size is limited by how long the first member or the previous batch
+//!     took. A member that fails nevertheless is tried again on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
@@ -50,6 +54,7 @@ use super::order::OrderedMember;
 use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::{Loss, LossReason};
 use crate::engine::acquisition::AcquireOptions;
+use crate::engine::batch::size_within;
 use crate::error::Error;
 use crate::recipes::composite::guard::{AcquiredMember, MemberOwner, release_all};
 use crate::recipes::composite::state::CompositeState;
@@ -59,6 +64,9 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 /// A smaller batch saves too little to make up for the round trip that it costs if it fails. This
 /// number is documented on `MultiLock`, where it includes the first member.
 const MIN_BATCH: usize = 4;
+
+/// The size of the first batch, which is how many requests an idle session sends at once.
+const FIRST_BATCH: usize = 32;
 
 /// The state of one call.
 pub(super) struct MultiAcquire<'a> {
@@ -74,6 +82,8 @@ pub(super) struct MultiAcquire<'a> {
     /// the first.
     last_obstacle: Option<usize>,
     last_busy: Option<BusyMember>,
+    /// The largest batch that the services seem able to answer in time.
+    max_batch: usize,
 }
 
 /// A member that had other contenders.
@@ -98,6 +108,7 @@ impl<'a> MultiAcquire<'a> {
             losses: FuturesUnordered::new(),
             last_obstacle: None,
             last_busy: None,
+            max_batch: usize::MAX,
         }
     }
 
@@ -138,11 +149,19 @@ impl<'a> MultiAcquire<'a> {
         let next = self.acquired.len();
         let remaining = self.order.len() - next;
 
-        match self.last_obstacle {
+        let size = match self.last_obstacle {
             None if next == 0 => 0,
-            None => remaining,
-            Some(obstacle) => next.saturating_sub(obstacle + 1).min(remaining),
-        }
+            None => next.max(FIRST_BATCH),
+            Some(obstacle) => next.saturating_sub(obstacle + 1),
+        };
+        size.min(self.max_batch).min(remaining)
+    }
+
+    /// Sizes the next batch to take half the request timeout, going by `members` that were requested
+    /// together at `started` and have all been granted.
+    fn limit_batches(&mut self, members: &[OrderedMember<'_>], started: Instant) {
+        let time = request_timeout(&members[0]) / 2;
+        self.max_batch = size_within(time, members.len(), started.elapsed()).max(MIN_BATCH);
     }
 
     /// Waits until the next member is granted, or an earlier one is lost.
@@ -155,6 +174,7 @@ impl<'a> MultiAcquire<'a> {
             ..self.options(member, self.deadline.next_timeout())
         };
 
+        let started = Instant::now();
         let granted = tokio::select! {
             biased;
             granted = member.mutex.key().acquire_internal(options) => granted,
@@ -168,6 +188,8 @@ impl<'a> MultiAcquire<'a> {
             if index > 0 {
                 self.last_obstacle = Some(index);
             }
+        } else if index == 0 {
+            self.limit_batches(&self.order[..1], started);
         }
 
         match granted {
@@ -183,6 +205,7 @@ impl<'a> MultiAcquire<'a> {
     /// Tries the next `size` members concurrently, and keeps those before the first obstacle.
     async fn try_batch(&mut self, size: usize) -> Result<(), Error> {
         let batch = &self.order[self.acquired.len()..][..size];
+        let started = Instant::now();
         let mut replies = FuturesOrdered::new();
         for member in batch {
             let options = self.batch_options(member);
@@ -197,16 +220,26 @@ impl<'a> MultiAcquire<'a> {
                 Some((_, Ok(Some(guard)))) => self.extend_prefix(guard),
                 Some((_, Ok(None))) => break self.handle_busy(),
                 Some((member, Err(error))) => break self.handle_error(error.with_member(member.label)),
-                None => return Ok(()),
+                None => {
+                    self.limit_batches(batch, started);
+                    return Ok(());
+                }
             }
         };
         self.last_obstacle = Some(self.acquired.len());
 
-        if outcome.is_err() && self.awaits_rollback() {
+        // A `try_lock` that carries on would otherwise find its own entries in the way.
+        let is_try_lock = self.timeout == AcquireTimeout::Immediate;
+        if is_try_lock || (outcome.is_err() && self.awaits_rollback()) {
+            let prefix_len = self.acquired.len();
             while let Some((member, reply)) = replies.next().await {
                 if let Ok(Some(guard)) = reply {
                     self.acquired.push((member.label.clone(), guard));
                 }
+            }
+
+            if outcome.is_ok() {
+                let _ = release_all(self.acquired.split_off(prefix_len)).await;
             }
         }
         outcome
@@ -223,10 +256,11 @@ impl<'a> MultiAcquire<'a> {
         Ok(())
     }
 
-    /// Handles the next member's error in a batch. Returns `Ok` if we should wait for that member,
-    /// which keeps retrying during an outage.
+    /// Handles the next member's error in a batch. Returns `Ok` if we should try that member again
+    /// on its own.
     fn handle_error(&self, error: Error) -> Result<(), Error> {
-        if error.is_retryable() && self.can_wait() { Ok(()) } else { Err(error) }
+        let has_time = self.deadline.remaining().is_some();
+        if error.is_retryable() && has_time { Ok(()) } else { Err(error) }
     }
 
     fn can_wait(&self) -> bool {
@@ -246,9 +280,8 @@ impl<'a> MultiAcquire<'a> {
     /// Returns the options for a request in a batch. It gives up after the request timeout, so that
     /// an outage of one service doesn't keep the later members locked.
     fn batch_options(&self, member: &OrderedMember<'_>) -> AcquireOptions {
-        let request_timeout = member.mutex.key().coordinator().engine().request_timeout;
         let timeout = match self.deadline.next_timeout() {
-            AcquireTimeout::After(remaining) => AcquireTimeout::After(remaining.min(request_timeout)),
+            AcquireTimeout::After(remaining) => AcquireTimeout::After(remaining.min(request_timeout(member))),
             AcquireTimeout::Immediate | AcquireTimeout::Never => AcquireTimeout::Immediate,
         };
         AcquireOptions { only_if_free: true, ..self.options(member, timeout) }
@@ -301,4 +334,8 @@ impl<'a> MultiAcquire<'a> {
         let state = CompositeState::new(None, members.len(), members, timer);
         CompositeGuard::new(state, MemberOwner::Guard(self.acquired))
     }
+}
+
+fn request_timeout(member: &OrderedMember<'_>) -> Duration {
+    member.mutex.key().coordinator().engine().request_timeout
 }

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use leasehold::composite::{CompositeGuard, MultiLock};
 use leasehold::memory::{Fault, Operation};
 use leasehold::{Error, Mutex};
+use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep};
 
 use super::{ROUND_TRIP, add_latency, multi_lock_of, mutex_at, name_of};
@@ -25,7 +26,7 @@ async fn time_mutexes(count: usize) -> [Duration; 2] {
     [locked_at - start, locked_at.elapsed()]
 }
 
-async fn assert_one_extra_round_trip(lock: impl AsyncFn(&MultiLock) -> Result<CompositeGuard, Error>) {
+async fn assert_few_extra_round_trips(lock: impl AsyncFn(&MultiLock) -> Result<CompositeGuard, Error>) {
     for members in [5, 20, 200, 1000] {
         let [lock_time, release_time] = time_mutexes(members).await;
         let (service, [coordinator]) = setup().await;
@@ -34,7 +35,7 @@ async fn assert_one_extra_round_trip(lock: impl AsyncFn(&MultiLock) -> Result<Co
         let start = Instant::now();
         let guard = lock(&multi_lock_of(&coordinator, 0..members)).await.unwrap();
         let took = start.elapsed();
-        assert!(took <= lock_time + ROUND_TRIP + TICK, "{members} members: {took:?} and {lock_time:?}");
+        assert!(took <= lock_time + 4 * ROUND_TRIP + TICK, "{members} members: {took:?} and {lock_time:?}");
 
         let start = Instant::now();
         guard.release().await.unwrap();
@@ -44,11 +45,25 @@ async fn assert_one_extra_round_trip(lock: impl AsyncFn(&MultiLock) -> Result<Co
 }
 
 #[tokio::test(start_paused = true)]
-async fn free_members_take_one_more_round_trip_than_concurrent_mutexes() {
-    assert_one_extra_round_trip(async |multi| multi.lock().await).await;
-    assert_one_extra_round_trip(async |multi| multi.try_lock().await).await;
-    assert_one_extra_round_trip(async |multi| multi.try_lock_for(secs(1)).await).await;
-    assert_one_extra_round_trip(async |multi| multi.try_lock_for(Duration::MAX).await).await;
+async fn free_members_take_a_few_more_round_trips_than_concurrent_mutexes() {
+    assert_few_extra_round_trips(async |multi| multi.lock().await).await;
+    assert_few_extra_round_trips(async |multi| multi.try_lock().await).await;
+    assert_few_extra_round_trips(async |multi| multi.try_lock_for(secs(1)).await).await;
+    assert_few_extra_round_trips(async |multi| multi.try_lock_for(Duration::MAX).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_costs_no_more_for_the_members_behind_the_busy_one() {
+    for (busy, most_enqueues) in [(1, 33), (100, 200)] {
+        let (service, [coordinator, other]) = setup().await;
+        let _busy = mutex_at(&other, busy).lock().await.unwrap();
+        let enqueues = inject(&service, Operation::Enqueue, Fault::Delay(ROUND_TRIP));
+
+        assert!(is_busy(multi_lock_of(&coordinator, 0..2000).try_lock().await));
+
+        let enqueues = enqueues.load(SeqCst);
+        assert!(enqueues <= most_enqueues, "{enqueues} enqueues if member {busy} is busy");
+    }
 }
 
 #[tokio::test(start_paused = true)]

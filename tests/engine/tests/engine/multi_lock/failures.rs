@@ -1,5 +1,7 @@
 //! Batches with members that are busy, slow, refused or lost.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 use leasehold::ErrorKind;
 use leasehold::memory::{Fault, Operation};
@@ -7,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{ROUND_TRIP, add_latency, is_enqueue_of, multi_lock_of, mutex_at, name_of, queue_lengths};
 use crate::fixture::*;
+use crate::shedding::model::Model;
 
 const MEMBERS: usize = 6;
 
@@ -35,6 +38,41 @@ async fn a_slow_later_member_does_not_delay_the_wait_for_a_busy_one() {
 
     sleep(secs(2)).await;
     assert_eq!(queue_lengths(&service, MEMBERS), [1, 1, 2, 0, 0, 0], "the late entry is withdrawn");
+}
+
+/// The service handles one write at a time, so a batch's requests time out behind each other.
+#[tokio::test(start_paused = true)]
+async fn free_members_are_acquired_on_a_slow_service() {
+    for (members, capacity, limit) in [(40, 2, Duration::ZERO), (100, 1, Duration::ZERO), (200, 5, secs(21))]
+    {
+        let model = Model::with_capacity(capacity);
+        let coordinator = model.connect().await;
+
+        let locked = multi_lock_of(&coordinator, 0..members).try_lock_for(limit).await;
+
+        assert!(locked.is_ok(), "{members} members: {locked:?}");
+    }
+}
+
+/// The first member's service is fast, so the batch is too large for the other one.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_times_out_in_a_batch_is_tried_on_its_own() {
+    let (_fast_service, [fast]) = setup().await;
+    let model = Model::with_capacity(3);
+    let multi = multi_lock_of(&model.connect().await, 0..40).member("fast", fast.mutex("first"));
+
+    assert!(multi.try_lock().await.unwrap().is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_leaves_nothing_locked_if_a_member_also_fails_on_its_own() {
+    let (service, [coordinator]) = setup().await;
+    service.on_call(|call| if is_enqueue_of(call, 2) { Fault::Refuse } else { Fault::Delay(ROUND_TRIP) });
+
+    let error = multi_lock_of(&coordinator, 0..MEMBERS).try_lock().await.unwrap_err();
+
+    assert_eq!((error.kind(), error.name()), (ErrorKind::Unavailable, Some(&*name_of(2))), "{error}");
+    assert_eq!(queue_lengths(&service, MEMBERS), [0; MEMBERS]);
 }
 
 #[tokio::test(start_paused = true)]
