@@ -8,8 +8,9 @@
 //! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
 //!    and each later one is limited by the [size](batch::size_after) of the previous reply and by
 //!    the [time](batch::size_within) that it took.
-//! 3. A batch that times out may have been too large, so the next has a single read, and later ones
-//!    are at most half as large. If the single read times out too, the service is unavailable.
+//! 3. A batch that times out may have been too large, so the next has a single read, and from
+//!    then on the batches at most double. If the single read times out too, the service is
+//!    unavailable.
 //! 4. Dropping the future cancels the batch in flight.
 
 use std::sync::Arc;
@@ -72,7 +73,9 @@ impl KeyHandle {
     ) -> Result<Vec<Result<BatchAnswer, BackendError>>, Error> {
         let mut all = Vec::with_capacity(unread.len());
         let mut batch_size = batch::FIRST_SIZE;
-        let mut max_size = usize::MAX;
+        // A batch's time may have been latency, which a very small batch wouldn't save.
+        let mut min_size = batch::FIRST_SIZE;
+        let mut max_growth = usize::MAX;
         let request_timeout = self.coordinator().engine().request_timeout;
 
         while !unread.is_empty() {
@@ -83,16 +86,16 @@ impl KeyHandle {
             {
                 Err(error) if error.is_retryable() && size > 1 => {
                     batch_size = 1;
-                    max_size = size / 2;
+                    min_size = min_size.min(size / 2);
+                    max_growth = 2;
                     continue;
                 }
                 outcomes => outcomes?,
             };
 
-            // The time may have been latency, which a very small batch wouldn't save.
-            let within_timeout = batch::size_within(request_timeout / 4, outcomes.len(), started.elapsed())
-                .max(batch::FIRST_SIZE);
-            batch_size = batch::size_after(&outcomes).min(within_timeout).min(max_size);
+            let within_timeout = batch::size_within(request_timeout / 4, outcomes.len(), started.elapsed());
+            let max_size = within_timeout.max(min_size).min(size.saturating_mul(max_growth));
+            batch_size = batch::size_after(&outcomes).min(max_size);
             unread = &unread[outcomes.len()..];
             all.extend(outcomes);
         }

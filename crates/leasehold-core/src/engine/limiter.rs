@@ -129,7 +129,8 @@ impl ConcurrencyLimiter {
         self.take_slot(lane)
     }
 
-    /// Returns `true` if replies with this latency add slots, so that waiters will soon get through.
+    /// Returns `true` if replies with this latency add slots, so that waiters will soon get
+    /// through.
     pub(crate) fn can_grow(&self, latency: Duration) -> bool {
         latency < self.fast_latency && self.state.lock().size < self.max_size
     }

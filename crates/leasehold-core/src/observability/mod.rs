@@ -48,7 +48,7 @@ mod schedule_event;
 #[cfg(feature = "metrics")]
 mod series;
 mod session;
-mod shedding;
+pub(crate) mod shedding;
 #[cfg(feature = "tracing")]
 mod span;
 pub(crate) mod status;
@@ -80,7 +80,6 @@ pub(crate) use schedule_event::ScheduleEvent;
 pub(crate) use session::{
     SessionObserver, risky_setup, session_closed, session_lost, session_refused, ttl_shortened,
 };
-pub(crate) use shedding::shedding_started;
 pub use status::{SessionState, Status, StatusReceiver, WorkFailure};
 
 /// Counts a pending withdrawal until the returned value is dropped.

@@ -54,6 +54,18 @@ async fn a_cap_is_reported_until_it_is_lifted_even_if_the_calls_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_the_report() {
+    let test_service = TestService::new();
+    let coordinator = test_service.coordinator().await;
+    overload(&test_service, &coordinator).await;
+
+    coordinator.shutdown(Duration::from_secs(1)).await.unwrap();
+
+    assert_eq!(test_service.metrics.value(GAUGE), 0.0);
+    assert_eq!(test_service.trace.events("shedding stopped").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_url_option_turns_shedding_off_for_derived_coordinators_too() {
     let test_service = TestService::new();
     let url = ServiceUrl::parse("memory://?shed_load=false").unwrap();

@@ -10,7 +10,8 @@
 //! 3. **[`AcquireTimeout::Immediate`] has no duration of its own**, so it uses the request timeout.
 //!    That deadline is *suspended* during the first requests, which are bounded by the
 //!    [limiter](crate::engine::limiter) and the backend. It resumes after an error, before waiting
-//!    for contenders or their removal, and when the attempt ends.
+//!    for contenders or their removal, while the call is [deferred](crate::engine::overload), and
+//!    when the attempt ends.
 //! 4. **A [pending expiry](super::dead_entries)** also suspends the deadline, and then extends it
 //!    by the time spent waiting.
 

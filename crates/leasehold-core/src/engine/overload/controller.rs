@@ -1,4 +1,4 @@
-//! Decides whether there is a cap and how large it is, from the replies and the callers that give up.
+//! Decides on the cap, going by the replies and by the callers that give up.
 //!
 //! A service that is merely slow looks much like an overloaded one, and a cap harms it. The rules
 //! and constants here are delicate, so run the `shedding` tests of the engine with
@@ -10,8 +10,8 @@
 //!    which is the average wait of the callers that gave up. A pause, a lost reply or a distant
 //!    service doesn't qualify, because its late replies are few, arrive together or aren't slow.
 //! 2. **A *cut* sets the cap** to the number of replies that just arrived in an eighth of the
-//!    patience. Each quick reply raises it, and it is cut again once every reply has been slow for a
-//!    whole patience. The processes of a fleet see the same backlog, so they cut together.
+//!    patience. Each quick reply raises it, and it is cut again once every reply has been slow for
+//!    a whole patience. The processes of a fleet see the same backlog, so they cut together.
 //! 3. **A reply is slow if it takes much longer than the fastest ones since the last cut**, and a
 //!    third of the patience. Each cut forgets the fastest ones, so an outdated latency causes one
 //!    needless cut, and the cap then grows without bound on a service that is merely distant.
@@ -163,7 +163,8 @@ impl Controller {
         };
     }
 
-    /// Records a reply, and raises, cuts or lifts the cap. `in_flight` includes this reply's enqueue.
+    /// Records a reply, and raises, cuts or lifts the cap. `in_flight` includes this reply's
+    /// enqueue.
     pub(super) fn record_reply(
         &mut self,
         admitted_at: Instant,

@@ -9,17 +9,18 @@
 //! The [`controller`] decides on the cap, and [`deferred`] decides who goes next.
 //!
 //! 1. **Each enqueue has a [`Turn`], which is either *admitted* or *deferred*.** An admitted turn
-//!    counts towards the cap until it is dropped. A call is *shed* if it stops while it is deferred.
+//!    counts towards the cap until it is dropped. A call is *shed* if it stops while it is
+//!    deferred.
 //! 2. **A call is only deferred until it is twice as old as the [patience](controller)**, and not
 //!    at all if it is known to wait longer. Its age includes a wait for a place or in an earlier
 //!    session, so the cap never limits the rate at which a lock's backlog clears.
 //! 3. **A call never overtakes a deferred call for the same lock** that still has time. One that
-//!    mustn't be deferred admits those calls first.
+//!    mustn't be deferred any longer admits those calls too, and they resume before it does.
 //! 4. **No missed wake-ups.** A single mutex protects the state, and it is never held across an
 //!    await or a report. Dropping an admitted turn passes its slot on, lifting the cap admits
 //!    everyone, and each deferred turn has its own timer.
 //! 5. **Each cap has a task** that reports it, and lifts it if the calls stop coming. The task ends
-//!    with the cap or the coordinator.
+//!    with the cap, or when the coordinator shuts down.
 //! 6. **The cap grants nothing**, so a bug here can't produce two holders.
 
 mod controller;
@@ -28,15 +29,16 @@ mod deferred;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::oneshot::{self, error::TryRecvError};
-use tokio::task::yield_now;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use self::controller::Controller;
 use self::deferred::{Call, DeferredCalls};
 use crate::contract::key_path::KeyPath;
 use crate::engine::driver::Driver;
-use crate::observability::{self, Origin};
+use crate::observability::Origin;
+use crate::observability::shedding::shedding_started;
 use crate::util::sync::Mutex;
 
 /// The detail of a shed call's error.
@@ -59,6 +61,7 @@ pub(crate) struct OverloadControl {
     state: Arc<Mutex<State>>,
     driver: Driver,
     origin: Origin,
+    draining: CancellationToken,
 }
 
 #[derive(Default)]
@@ -73,8 +76,8 @@ struct State {
 }
 
 impl OverloadControl {
-    pub(crate) fn new(is_enabled: bool, driver: Driver, origin: Origin) -> Self {
-        Self { is_enabled, state: Arc::default(), driver, origin }
+    pub(crate) fn new(is_enabled: bool, driver: Driver, origin: Origin, draining: CancellationToken) -> Self {
+        Self { is_enabled, state: Arc::default(), driver, origin, draining }
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
@@ -91,16 +94,16 @@ impl OverloadControl {
     }
 
     /// Admits or defers the enqueue of a call that began at `since`.
-    pub(crate) fn arrive(&self, path: &KeyPath, since: Instant, patience: Patience) -> Turn<'_> {
+    pub(crate) fn arrive<'a>(&'a self, path: &'a KeyPath, since: Instant, patience: Patience) -> Turn<'a> {
         let now = Instant::now();
         let mut state = self.state.lock();
         state.review_cap(now);
 
         state.next_ticket += 1;
         let ticket = state.next_ticket;
-        let mut turn = Turn { control: self, ticket, since, admitted_at: now, deferral: None };
+        let mut turn = Turn { control: self, path, ticket, since, admitted_at: now, deferral: None };
 
-        if state.controller.cap().is_none() {
+        if state.controller.cap().is_none() && !state.deferred.is_resuming(path) {
             state.admitted += 1;
         } else {
             turn.deferral = state.admit_or_defer(ticket, Call { path: path.clone(), since, patience }, now);
@@ -110,7 +113,7 @@ impl OverloadControl {
 }
 
 impl State {
-    /// Handles a call that arrives under a cap. Returns `None` if it can go ahead immediately.
+    /// Handles a call that may have to wait. Returns `None` if it can go ahead immediately.
     fn admit_or_defer(&mut self, ticket: u64, call: Call, now: Instant) -> Option<Deferral> {
         let max_age = self.controller.patience() * 2;
         let time_limit = max_age.saturating_sub(now - call.since);
@@ -121,18 +124,16 @@ impl State {
         };
 
         let is_first = self.deferred.first_in_line(&call.path, &self.controller).is_none();
-        if is_first && (is_patient || self.has_free_slot()) {
+        let is_admitted = is_patient || (is_first && self.has_free_slot());
+        if is_admitted && is_first && !self.deferred.is_resuming(&call.path) {
             self.admitted += 1;
             return None;
         }
 
         let path = call.path.clone();
         let admission = self.deferred.insert(ticket, call);
-        if is_patient {
-            while let Some(first) = self.deferred.first_in_line(&path, &self.controller) {
-                self.admit(first);
-            }
-            self.admit(ticket);
+        if is_admitted {
+            self.admit_up_to(&path, ticket);
         }
         self.fill_free_slots();
         Some(Deferral { admission, time_limit })
@@ -150,9 +151,19 @@ impl State {
         }
     }
 
+    /// Admits a turn, along with the earlier ones for its lock that still have time.
+    fn admit_up_to(&mut self, path: &KeyPath, ticket: u64) {
+        while let Some(first) = self.deferred.first_in_line(path, &self.controller)
+            && first < ticket
+        {
+            self.admit(first);
+        }
+        self.admit(ticket);
+    }
+
     /// Admits a turn, unless it has been admitted already.
     fn admit(&mut self, ticket: u64) {
-        let was_deferred = self.deferred.remove(ticket);
+        let was_deferred = self.deferred.admit(ticket);
         if was_deferred {
             self.admitted += 1;
         }
@@ -179,6 +190,7 @@ impl State {
 /// An enqueue's place under the cap. Dropping it frees its slot.
 pub(crate) struct Turn<'a> {
     control: &'a OverloadControl,
+    path: &'a KeyPath,
     ticket: u64,
     since: Instant,
     admitted_at: Instant,
@@ -186,7 +198,7 @@ pub(crate) struct Turn<'a> {
 }
 
 struct Deferral {
-    /// Closed when the turn is admitted.
+    /// Closed when the turn has been admitted and may resume.
     admission: oneshot::Receiver<()>,
     time_limit: Duration,
 }
@@ -201,14 +213,13 @@ impl Turn<'_> {
     pub(crate) async fn wait(&mut self) {
         let Some(Deferral { admission, time_limit }) = &mut self.deferral else { return };
 
-        if let Err(TryRecvError::Closed) = admission.try_recv() {
-            // Earlier callers may just have been admitted too, and must run first.
-            yield_now().await;
-        } else {
-            let _ = timeout(*time_limit, admission).await;
-            self.control.state.lock().admit(self.ticket);
+        let outcome = timeout(*time_limit, &mut *admission).await;
+        if outcome.is_err() {
+            self.control.state.lock().admit_up_to(self.path, self.ticket);
+            let _ = admission.await;
         }
 
+        self.control.state.lock().deferred.remove(self.path, self.ticket);
         self.admitted_at = Instant::now();
         self.deferral = None;
     }
@@ -241,10 +252,11 @@ impl Turn<'_> {
             let patience = state.controller.patience();
             drop(state);
 
-            let report = observability::shedding_started(control.origin, cap, patience);
+            let report = shedding_started(control.origin, cap, patience);
             let watching = lift_when_idle(Arc::downgrade(&control.state), lifted);
+            let draining = control.draining.clone();
             control.driver.spawn(async move {
-                watching.await;
+                draining.run_until_cancelled(watching).await;
                 drop(report);
             });
         }
@@ -254,11 +266,15 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut state = self.control.state.lock();
-        let was_deferred = state.deferred.remove(self.ticket);
-        if !was_deferred {
-            state.admitted -= 1;
-            state.fill_free_slots();
+        if self.is_deferred() {
+            let was_admitted = state.deferred.remove(self.path, self.ticket);
+            if !was_admitted {
+                return;
+            }
         }
+
+        state.admitted -= 1;
+        state.fill_free_slots();
     }
 }
 

@@ -18,6 +18,7 @@ use super::state::{CohortState, HandoffAction, RemovedWaiter, TurnRequestOutcome
 use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
+use crate::engine::overload::SHED_DETAIL;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -120,11 +121,18 @@ impl CohortShared {
     }
 
     fn timeout_result(&self, operation: &'static str) -> Result<Option<Turn>, Error> {
-        if self.state.lock().is_held() || self.others_ahead.load(Ordering::Relaxed) {
+        if self.state.lock().is_held() {
             return Ok(None);
         }
 
         let key = self.mutex.key();
+        if key.coordinator().engine().overload.is_deferring(&key.path(operation)?) {
+            return Err(key.error(ErrorKind::Unavailable, operation, SHED_DETAIL));
+        }
+        if self.others_ahead.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+
         match key.coordinator().engine().connection_error() {
             Some(error) => Err(key.add_context(Error::from_backend(operation, error))),
             None => Err(key.error(ErrorKind::Unavailable, operation, "the service did not answer in time")),

@@ -37,9 +37,9 @@
 //!    as long as the engine considers that recent. See [`AcquireOptions::handoff_at`].
 //! 10. **Cancellation.** Dropping the future drops the guards and the requests, each of which
 //!     cleans up on its own driver. The same is true while a failed attempt is being rolled back.
-//! 11. **A slow service doesn't make a batch fail the call.** A batch's requests can time out
-//!     behind each other, so its size is limited by how long the first member or the previous batch
-//!     took. A member that fails nevertheless is tried again on its own.
+//! 11. **A slow service gets small batches.** A batch's requests can time out behind each other, so
+//!     its size is limited by how long the first member or the previous batch took. A member that
+//!     fails nevertheless is tried again on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,8 +61,8 @@ use crate::recipes::composite::state::CompositeState;
 use crate::recipes::composite::{CompositeGuard, CompositeMember};
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 
-/// A smaller batch saves too little to make up for the round trip that it costs if it fails. This
-/// number is documented on `MultiLock`, where it includes the first member.
+/// With fewer members, a set or a run of free ones saves too little to make up for the round trip
+/// that a failed batch costs. `MultiLock` documents this number, counting the first member too.
 const MIN_BATCH: usize = 4;
 
 /// The size of the first batch, which is how many requests an idle session sends at once.
@@ -84,6 +84,8 @@ pub(super) struct MultiAcquire<'a> {
     last_busy: Option<BusyMember>,
     /// The largest batch that the services seem able to answer in time.
     max_batch: usize,
+    /// The shortest time in which the first member or a batch was granted.
+    fastest_step: Duration,
 }
 
 /// A member that had other contenders.
@@ -109,6 +111,7 @@ impl<'a> MultiAcquire<'a> {
             last_obstacle: None,
             last_busy: None,
             max_batch: usize::MAX,
+            fastest_step: Duration::MAX,
         }
     }
 
@@ -133,8 +136,8 @@ impl<'a> MultiAcquire<'a> {
     async fn acquire_all(&mut self) -> Result<(), Error> {
         while self.acquired.len() < self.order.len() {
             match self.batch_size() {
-                size if size >= MIN_BATCH => self.try_batch(size).await?,
-                _ => self.wait_for_next().await?,
+                0 | 1 => self.wait_for_next().await?,
+                size => self.try_batch(size).await?,
             }
 
             if self.acquired.len() == self.order.len() {
@@ -154,14 +157,23 @@ impl<'a> MultiAcquire<'a> {
             None => next.max(FIRST_BATCH),
             Some(obstacle) => next.saturating_sub(obstacle + 1),
         };
+        if size < MIN_BATCH || self.order.len() <= MIN_BATCH {
+            return 0;
+        }
         size.min(self.max_batch).min(remaining)
     }
 
-    /// Sizes the next batch to take half the request timeout, going by `members` that were requested
-    /// together at `started` and have all been granted.
+    /// Sizes the next batch to take half the request timeout, going by `members` that were
+    /// requested together at `started` and have all been granted.
     fn limit_batches(&mut self, members: &[OrderedMember<'_>], started: Instant) {
-        let time = request_timeout(&members[0]) / 2;
-        self.max_batch = size_within(time, members.len(), started.elapsed()).max(MIN_BATCH);
+        let elapsed = started.elapsed();
+        self.max_batch = size_within(request_timeout(&members[0]) / 2, members.len(), elapsed);
+
+        // If the time doesn't grow with the size, the service is just far away.
+        self.fastest_step = self.fastest_step.min(elapsed);
+        if elapsed - self.fastest_step < self.fastest_step / 2 {
+            self.max_batch = self.max_batch.max(2 * members.len());
+        }
     }
 
     /// Waits until the next member is granted, or an earlier one is lost.

@@ -62,9 +62,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Large sets
 ///
 /// With five or more members, a multi-lock acquires the first one and then tries the others
-/// concurrently, in batches that start at 32 and double. An uncontended set therefore takes only a
-/// few round trips. If a member is busy, the multi-lock releases those that come after it and joins
-/// that member's queue. Other clients may briefly find the rest of the batch locked.
+/// concurrently, in growing batches, so an uncontended set takes only a few round trips. The first
+/// batch has 32 members, or fewer on a slow service. If a member is busy, the multi-lock releases
+/// those that come after it and joins that member's queue. Other clients may briefly find the rest
+/// of the batch locked.
 ///
 /// # Losing members
 ///

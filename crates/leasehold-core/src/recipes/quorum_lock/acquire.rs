@@ -359,7 +359,9 @@ impl<'a> QuorumAcquire<'a> {
                     source.get_or_insert(error);
                 }
                 MemberResponse::None => {
-                    detail.push_str(&format!("; member {} did not answer in time", quoted(&member.label)))
+                    let is_shedding = member.mutex.key().coordinator().engine().overload.has_cap();
+                    let problem = if is_shedding { "is overloaded" } else { "did not answer in time" };
+                    detail.push_str(&format!("; member {} {problem}", quoted(&member.label)));
                 }
                 MemberResponse::Granted | MemberResponse::Busy => {}
             }

@@ -53,6 +53,20 @@ async fn free_members_take_a_few_more_round_trips_than_concurrent_mutexes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn batches_keep_growing_on_a_distant_service() {
+    for (members, round_trip, most_round_trips) in [(36, 20, 3), (20, 150, 3), (8, 700, 4), (64, 1200, 7)] {
+        let (service, [coordinator]) = setup().await;
+        service.on_call(move |_| Fault::Delay(millis(round_trip)));
+
+        let start = Instant::now();
+        let _guard = multi_lock_of(&coordinator, 0..members).lock().await.unwrap();
+
+        let took = start.elapsed();
+        assert!(took <= millis(round_trip) * most_round_trips + TICK, "{members} members: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_costs_no_more_for_the_members_behind_the_busy_one() {
     for (busy, most_enqueues) in [(1, 33), (100, 200)] {
         let (service, [coordinator, other]) = setup().await;

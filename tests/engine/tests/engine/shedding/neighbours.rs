@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use leasehold::composite::MultiLock;
+use leasehold::composite::{MultiLock, QuorumLock};
 use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, ErrorKind};
 use tokio::sync::Notify;
@@ -48,6 +48,40 @@ async fn the_callers_of_one_lock_keep_their_order() {
     let (_model, coordinator) = overloaded().await;
 
     assert_granted_in_order(&coordinator, millis(73), Duration::MAX).await;
+}
+
+/// The average patience then rises and falls, so a later caller can be deferred for less time.
+#[tokio::test(start_paused = true)]
+async fn the_callers_of_one_lock_keep_their_order_among_mixed_timeouts() {
+    let model = Model::with_capacity(CAPACITY);
+    let coordinator = model.connect().await;
+    for limit in [300, 600] {
+        Load::new(Call::Timed(millis(limit)), 2 * CAPACITY, secs(20)).start(&coordinator);
+    }
+    sleep(secs(6)).await;
+
+    for gap in [0, 1, 5, 20] {
+        assert_granted_in_order(&coordinator, millis(gap), Duration::MAX).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_is_only_deferred_for_the_request_timeout() {
+    let model = Model::with_capacity(10);
+    let coordinator = model.connect().await;
+    Load::new(Call::Timed(secs(4)), 40, secs(100)).start(&coordinator);
+    sleep(secs(60)).await;
+
+    let mut shed = 0;
+    for index in 0..6 {
+        let start = Instant::now();
+        if let Err(error) = coordinator.mutex(index.to_string()).try_lock().await {
+            assert!(error.to_string().contains("overloaded"), "{error}");
+            shed += 1;
+        }
+        assert!(start.elapsed() < secs(8), "{:?}", start.elapsed());
+    }
+    assert!(shed > 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,8 +146,18 @@ async fn loops_and_later_steps_are_never_deferred() {
     inject_at(&model.service, is_other_call, |_| Fault::Delay(secs(2)));
     sleep(millis(400)).await;
 
-    let shed = coordinator.mutex("ordinary").try_lock_for(millis(50)).await.unwrap_err();
-    assert!(shed.to_string().contains("overloaded"), "{shed}");
+    let mutex = coordinator.mutex("ordinary");
+    let silent = [Model::with_latency(|_, _| secs(1)), Model::with_latency(|_, _| secs(1))];
+    let members =
+        [("a", coordinator.clone()), ("b", silent[0].connect().await), ("c", silent[1].connect().await)];
+    let quorum = QuorumLock::new(members, "quorum").unwrap();
+    for shed in [
+        mutex.try_lock_for(millis(20)).await.unwrap_err(),
+        mutex.cohort(Default::default()).try_lock_for(millis(20)).await.unwrap_err(),
+        quorum.try_lock_for(millis(20)).await.unwrap_err(),
+    ] {
+        assert!(shed.kind() == ErrorKind::Unavailable && shed.to_string().contains("overloaded"), "{shed}");
+    }
 
     let start = Instant::now();
     let both = MultiLock::new().member("a", first.mutex("a")).member("b", coordinator.mutex("b"));
