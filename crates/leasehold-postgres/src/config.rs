@@ -134,9 +134,9 @@ impl PostgresConfig {
     /// Sets whether to grant locks straight after an asynchronous standby is promoted. Defaults to
     /// `false`.
     ///
-    /// Such a standby may have missed the latest grants, so by default nothing is granted until a
-    /// TTL has passed since the promotion. Only enable this option if you can tolerate two holders
-    /// after a failover. Fencing tokens keep increasing either way.
+    /// Such a standby may have missed the latest grants, so by default nothing is granted for one
+    /// TTL. Only enable this option if you can tolerate two holders after a failover. Fencing
+    /// tokens keep increasing either way.
     pub fn accept_data_loss(mut self, accept: bool) -> Self {
         self.accept_data_loss = accept;
         self

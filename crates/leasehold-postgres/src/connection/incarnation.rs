@@ -5,23 +5,24 @@
 //! 1. An *incarnation* is a running server together with the files of leasehold's sequence and
 //!    registers, so a restart, a failover and a restore each start a new one. A row in
 //!    `leasehold.registers` describes the last incarnation that a client saw.
-//! 2. Each connection of a session [checks the row](IncarnationCheck::call) before it carries any
-//!    request that could draw a number or lead to a grant. Behind a pooler, the server can change
-//!    without a reconnection, so each request [fails](same_server_sql) if that has happened, which
-//!    replaces the connection.
+//! 2. A session [checks the row](IncarnationCheck::call) when it opens, and whenever a new
+//!    connection reaches another server, before that connection carries any request. Behind a
+//!    pooler, the server can change without a reconnection, so each request
+//!    [fails](same_server_sql) if that has happened, which replaces the connection.
 //! 3. The first connection to a new incarnation moves the sequence to the clock, while the others
 //!    wait. The sequence starts at the clock and no server draws a number per microsecond, so this
 //!    passes every number that was forgotten. Going any further would break that argument for the
 //!    next restore.
 //! 4. If the timeline has changed and the previous server had no synchronous standby, a holder may
 //!    have been forgotten, or its session may wrongly look expired. The old primary stopped before
-//!    the promotion, so that holder's deadline is at most a TTL later. A holder that reconnects
-//!    sooner finds out about its loss by reconciling. A session therefore
-//!    [grants nothing](IncarnationCheck::allow_grant) until its own TTL has passed since the
-//!    promotion. Renewals, releases and registers go on.
+//!    the promotion, so that holder's deadline is at most a TTL later. A session
+//!    therefore [grants nothing](IncarnationCheck::allow_grant) until its own TTL has passed since
+//!    the promotion. Renewals, releases and registers go on. A holder that reconnects sooner finds
+//!    out about its loss by reconciling, so during the delay it only renews if it also has the
+//!    connection for that.
 //! 5. Without a row there is nothing to compare with, so a new database never waits.
 //! 6. The check is idempotent, and its result doesn't depend on storing the row. If the row is lost
-//!    or can't be written, the next connection advances the sequence again and assumes a later
+//!    or can't be written, the next session advances the sequence again and assumes a later
 //!    promotion. A role that can't advance the sequence or read the timeline leaves that part of
 //!    the row for another role.
 //! 7. The standbys can change without a reconnection, so the session's sweep repeats the check when
@@ -49,6 +50,8 @@ pub(crate) struct IncarnationCheck(Mutex<Findings>);
 
 #[derive(Default)]
 struct Findings {
+    /// The [id](super::dialer::Instance::id) of the server that was checked last.
+    instance_id: Option<String>,
     has_synchronous_standby: bool,
     /// The time by which every forgotten holder has lost its lock.
     grants_from: Option<Instant>,
@@ -60,13 +63,24 @@ impl IncarnationCheck {
         Call::repeatable(WHAT, include_str!("incarnation.sql").to_owned())
     }
 
-    /// Records the reply to a check. `grant_delay` is how long to wait after a promotion.
-    pub(super) fn record(&self, rows: &[SimpleQueryRow], grant_delay: Duration) -> Result<(), BackendError> {
+    /// Returns `true` if the last check reached this server.
+    pub(super) fn covers(&self, instance_id: &str) -> bool {
+        self.0.lock().instance_id.as_deref() == Some(instance_id)
+    }
+
+    /// Records a server's reply to a check. `grant_delay` is how long to wait after a promotion.
+    pub(super) fn record(
+        &self,
+        instance_id: &str,
+        rows: &[SimpleQueryRow],
+        grant_delay: Duration,
+    ) -> Result<(), BackendError> {
         let reply = Reply::of_call(WHAT, rows)?;
         let since_promotion = Duration::from_micros(reply.number(1)?);
         let grants_from = grant_delay.checked_sub(since_promotion).map(|left| Instant::now() + left);
 
         let mut findings = self.0.lock();
+        findings.instance_id = Some(instance_id.to_owned());
         findings.has_synchronous_standby = reply.is_true();
         findings.grants_from = findings.grants_from.max(grants_from);
         Ok(())
@@ -77,10 +91,15 @@ impl IncarnationCheck {
         self.0.lock().has_synchronous_standby
     }
 
+    /// Returns how much longer grants are delayed.
+    pub(crate) fn remaining_delay(&self) -> Duration {
+        let grants_from = self.0.lock().grants_from;
+        grants_from.map_or(Duration::ZERO, |time| time.saturating_duration_since(Instant::now()))
+    }
+
     /// Fails with `Unavailable` while a forgotten holder may still have a lock.
     pub(crate) fn allow_grant(&self, endpoint: &str) -> Result<(), BackendError> {
-        let Some(grants_from) = self.0.lock().grants_from else { return Ok(()) };
-        let left = grants_from.saturating_duration_since(Instant::now());
+        let left = self.remaining_delay();
         if left.is_zero() {
             return Ok(());
         }
@@ -88,7 +107,7 @@ impl IncarnationCheck {
         let kind = BackendErrorKind::Unavailable;
         let seconds = left.as_secs() + 1;
         let message = format!(
-            "PostgreSQL at {endpoint} has just been promoted and may have forgotten a holder, so no lock \
+            "PostgreSQL at {endpoint} was promoted recently and may have forgotten a holder, so no lock \
              is granted for another {seconds}s"
         );
         Err(BackendError::new(kind, message)

@@ -5,19 +5,20 @@
 -- The row is outside every namespace, because a namespace escapes `!`. Its path names the
 -- incarnation, so it never conflicts with the row of a logical subscriber.
 --
---     path   !server/START_TIME/SEQUENCE_FILE/REGISTERS_FILE
+--     path   !server/START_TIME/DATABASE_OID/SEQUENCE_FILE/REGISTERS_FILE
 --     value  timeline=00000002 synchronous=f advanced=t promoted_by=1800000000000000
 --
 -- Times are in microseconds since 1970. `promoted_by` is 0 if there was no such promotion, and
 -- `timeline` is empty if it is unknown.
 
--- The next durable commit flushes this one too.
-SET LOCAL synchronous_commit = off;
+-- A standby gets this commit before any that depends on it, so there is no need to wait for one.
+SET LOCAL synchronous_commit = local;
 
 DO $incarnation$
 DECLARE
     here text := concat_ws('/', '!server', (date_part('epoch', pg_postmaster_start_time()) * 1e6)::bigint,
-        pg_relation_filepath('leasehold.revision'), pg_relation_filenode('leasehold.registers'));
+        (SELECT datid FROM pg_stat_activity WHERE pid = pg_backend_pid()),
+        pg_relation_filenode('leasehold.revision'), pg_relation_filenode('leasehold.registers'));
     is_synchronous boolean := current_setting('synchronous_standby_names') <> '';
     can_advance boolean := has_sequence_privilege('leasehold.revision', 'UPDATE');
     has_lock boolean := false;

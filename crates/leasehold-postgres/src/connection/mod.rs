@@ -22,8 +22,8 @@
 //!    unanswered request. Whichever succeeds first wins.
 //! 7. A replaced primary may still answer reads, so a connection's task exits when the session
 //!    opens a newer connection to a different server.
-//! 8. Once the session is open, a new connection [checks for a failover](incarnation) before any
-//!    caller can use it.
+//! 8. Once the session is open, a connection to another server
+//!    [checks for a failover](incarnation) before any caller can use it.
 //! 9. The `current` lock is never held across an await.
 //!
 //! A request returns within its timeout. If it was not sent by then, it was not applied. A request
@@ -202,8 +202,10 @@ impl Connection {
 
     /// Checks for a failover on the current connection. New connections do this themselves.
     pub(crate) async fn check_incarnation(&self, deadline: Instant) -> Result<(), BackendError> {
-        let rows = self.run_until(deadline, &IncarnationCheck::call()).await?;
-        self.destination.incarnation.record(&rows, self.destination.grant_delay())
+        let call = IncarnationCheck::call();
+        let server = self.server(deadline, call.what).await?;
+        let rows = self.run_on(&server, deadline, &call).await?;
+        self.destination.incarnation.record(&server.instance.id, &rows, self.destination.grant_delay())
     }
 
     /// Returns the connection for a renewal.
@@ -310,7 +312,7 @@ impl Connection {
     }
 
     async fn connect(&self, what: &str, generation: u64) -> Result<ServerConnection, BackendError> {
-        let Destination { dialer, inbox, instance_id, .. } = &*self.destination;
+        let Destination { dialer, inbox, instance_id, incarnation, .. } = &*self.destination;
 
         let inbox = inbox.clone();
         let cancelled_standby_waits = Arc::new(AtomicU64::new(0));
@@ -356,9 +358,10 @@ impl Connection {
             _task,
         };
 
-        if settings.is_open && !settings.is_read_only {
+        let is_other_server = settings.is_open && !incarnation.covers(&server.instance.id);
+        if is_other_server && !settings.is_read_only {
             let rows = self.exchange(&server, &IncarnationCheck::call()).await?;
-            self.destination.incarnation.record(&rows, self.destination.grant_delay())?;
+            incarnation.record(&server.instance.id, &rows, self.destination.grant_delay())?;
         }
         Ok(server)
     }

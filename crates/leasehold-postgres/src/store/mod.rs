@@ -216,6 +216,11 @@ impl Store for PostgresStore {
             Err(error) => (&self.requests, self.requests.current_server().ok_or(error)?),
         };
 
+        // A forgotten holder must not stay alive unless it can find out about its loss.
+        if !self.requests.destination.incarnation.remaining_delay().is_zero() {
+            self.requests.server_for_renewal(call.what).await?;
+        }
+
         let rows = connection.renew_on(&server, &call).await?;
         Reply::of_call(call.what, &rows).map(drop)
     }

@@ -74,7 +74,7 @@ async fn connect(config: PostgresConfig) -> Coordinator {
 async fn assert_grants_are_delayed(coordinator: &Coordinator) {
     until(async || {
         let refused = coordinator.mutex("free").try_lock_for(Duration::from_secs(1)).await.unwrap_err();
-        refused.kind() == ErrorKind::Unavailable && refused.to_string().contains("has just been promoted")
+        refused.kind() == ErrorKind::Unavailable && refused.to_string().contains("was promoted recently")
     })
     .await;
 }
@@ -95,6 +95,37 @@ async fn a_forgotten_lock_is_granted_a_ttl_after_the_promotion() {
     assert!(!forgotten.is_held(), "the lock has two holders");
     assert!(before_promotion.elapsed() >= SHORT_TTL);
     assert!(guard.fencing_token() > old_token);
+}
+
+/// The connection for renewals usually takes the only slot, and that one can't read the queue.
+#[tokio::test]
+async fn a_forgotten_holder_with_a_single_connection_loses_its_lock() {
+    let pair = Pair::start().await;
+    let connect = async |config| builder(config).ttl(SHORT_TTL).connect().await.unwrap();
+    let holder = connect(pair.config()).await;
+    Admin::of(&pair.primary).await.run("ALTER ROLE app CONNECTION LIMIT 1").await;
+    pair.cut_replication().await;
+    let forgotten = holder.mutex("job").lock().await.unwrap();
+
+    pair.fail_over().await;
+    let rival = connect(config(&[pair.standby.endpoint()])).await;
+    let _guard = soon(rival.mutex("job").lock()).await.unwrap();
+
+    assert!(!forgotten.is_held(), "the lock has two holders");
+}
+
+#[tokio::test]
+async fn a_holder_can_reconnect_while_the_registers_are_locked() {
+    let server = server_with(&[]).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let coordinator = new_coordinator(proxy.endpoint(), LONG_TTL).await;
+    let guard = coordinator.mutex("job").lock().await.unwrap();
+    let admin = Admin::of(&server).await;
+    admin.run("BEGIN; LOCK TABLE leasehold.registers").await;
+
+    proxy.reset();
+
+    soon(guard.release()).await.unwrap();
 }
 
 #[tokio::test]
@@ -186,7 +217,8 @@ async fn a_limited_role_is_warned_and_leaves_the_checks_to_other_roles() {
     admin.create_role_without_advance("limited").await;
     admin
         .run(
-            "REVOKE EXECUTE ON FUNCTION pg_walfile_name, pg_current_wal_lsn, pg_control_checkpoint FROM PUBLIC;
+            "REVOKE EXECUTE ON FUNCTION pg_walfile_name, pg_current_wal_lsn, pg_control_checkpoint,
+                pg_relation_filepath FROM PUBLIC;
             GRANT EXECUTE ON FUNCTION pg_walfile_name, pg_current_wal_lsn TO app",
         )
         .await;
@@ -234,13 +266,13 @@ async fn the_stored_format_of_an_incarnation_is_pinned() {
     drop(connect(config(&[server.endpoint()])).await);
     assert_eq!(
         stored().await,
-        "!server/N/base/N/N/N | 0 | timeline=00000001 synchronous=f advanced=t promoted_by=0"
+        "!server/N/N/N/N | 0 | timeline=00000001 synchronous=f advanced=t promoted_by=0"
     );
 
     let earlier = "timeline=00000001 synchronous=t advanced=t promoted_by=4000000000000000";
     admin.run(&format!("DELETE FROM {ROWS}")).await;
     admin
-        .run(&format!("INSERT INTO leasehold.registers VALUES ('!server/1/base/2/3/4', 0, '{earlier}', '')"))
+        .run(&format!("INSERT INTO leasehold.registers VALUES ('!server/1/2/3/4', 0, '{earlier}', '')"))
         .await;
     assert_grants_are_delayed(&connect(config(&[server.endpoint()])).await).await;
     assert!(stored().await.ends_with("synchronous=f advanced=t promoted_by=4000000000000000"));

@@ -209,8 +209,9 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
     if !promises.durable_tokens {
         let what = "a failover may lose the newest fencing tokens";
         let remedy = match coordinator.status().borrow().backend {
-            "postgres" => "promote only synchronous standbys, and set synchronous_replicas=true",
-            "redis" => "keep the servers' clocks synchronised, or raise the epoch after a failover",
+            "postgres" | "redis" => {
+                "keep the servers' clocks synchronised, or raise the epoch after a failover"
+            }
             _ => remedy,
         };
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
