@@ -22,14 +22,14 @@ pub(crate) fn check(primary: &ServerSettings, config: &RedisConfig) -> Result<()
 
     // Replicas are no substitute, because they copy a primary that restarts empty.
     if !primary.append_only {
-        causes.push("reports no append-only file");
+        causes.push("no append-only file");
         fixes.push(remedies::enable_append_only(primary));
     }
 
     // Sentinels can promote a replica that isn't connected at the moment.
     let can_fail_over = primary.replicas > 0 || matches!(config.servers(), Servers::Sentinel { .. });
     if can_fail_over && config.required_replicas() == 0 {
-        causes.push("may fail over to a replica that lags behind");
+        causes.push("replicas that may lag");
         fixes.push(remedies::wait_for_replicas(primary));
     }
 
@@ -38,11 +38,9 @@ pub(crate) fn check(primary: &ServerSettings, config: &RedisConfig) -> Result<()
     }
 
     let kind = BackendErrorKind::InvalidConfig;
-    let message = format!(
-        "Redis at {} can forget locks and completed jobs, because it {}",
-        primary.endpoint,
-        causes.join(" and ")
-    );
+    // A long remedy leaves little room for the message, which is cut in the middle.
+    let message =
+        format!("Redis at {} can forget locks and jobs: it has {}", primary.endpoint, causes.join(" and "));
     let last_resort = remedies::accept_data_loss(primary, can_fail_over, config.required_replicas());
     let remedy = format!("{}; {last_resort}", fixes.join("; also "));
     Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
