@@ -22,6 +22,11 @@ use crate::Result;
 /// Finds the cluster in `path`, `KUBECONFIG`, `~/.kube/config` or the Pod, in that order. Blocks
 /// the current thread.
 pub(super) fn load(path: Option<PathBuf>, context: Option<String>) -> Result<Config> {
+    // An unset variable must not select whichever cluster is current.
+    if context.as_deref() == Some("") {
+        return Err(invalid_config("the context is empty; name one, or leave the option out"));
+    }
+
     let mut paths = match path {
         Some(path) => vec![path],
         None => env::split_paths(&env::var_os("KUBECONFIG").unwrap_or_default()).collect(),
@@ -38,7 +43,7 @@ pub(super) fn load(path: Option<PathBuf>, context: Option<String>) -> Result<Con
     for path in &paths {
         kubeconfig = kubeconfig.merge(read(path)?).map_err(explain)?;
     }
-    kubeconfig.current_context = context.filter(|name| !name.is_empty()).or(kubeconfig.current_context);
+    kubeconfig.current_context = context.or(kubeconfig.current_context);
 
     // A damaged file must not select the Pod's cluster, whose locks would exclude nobody.
     if !is_named && kubeconfig.current_context.is_none() {

@@ -163,4 +163,6 @@ async fn configuration_errors_do_not_leak_secrets() {
 
     let unknown_context = KubernetesServer::url(&fixture.namespace, &fixture.direct()) + "&context=prod";
     assert_refused(leasehold::connect(&unknown_context).await, ErrorKind::InvalidConfig, "prod");
+    let empty_context = unknown_context.trim_end_matches("prod");
+    assert_refused(leasehold::connect(empty_context).await, ErrorKind::InvalidConfig, "context is empty");
 }
