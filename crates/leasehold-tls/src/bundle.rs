@@ -16,6 +16,9 @@ const OTHER_CONTENT: [&str; 4] = ["KEY", "PARAMETERS", "CRL", "REQUEST"];
 /// Text that only occurs between blocks if the start of a block is damaged.
 const STRAY_BOUNDARIES: [&str; 3] = ["-----END ", "BEGIN CERTIFICATE", "END CERTIFICATE"];
 
+/// How a certificate starts if it, or its whole PEM block, is pasted in Base64.
+const BASE64_STARTS: [&str; 2] = ["MII", "LS0tLS1CRUdJT"];
+
 /// The tag of an object identifier, which every certificate in DER contains, but text doesn't.
 const DER_TAG: char = '\x06';
 
@@ -76,9 +79,9 @@ fn read_block(piece: &str) -> Result<Option<CertificateDer<'static>>, String> {
     match label {
         "CERTIFICATE" => decode(body).map(Some).ok_or_else(|| format!("({label}) is damaged")),
         // The trust settings of the first form can forbid using the certificate.
-        "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => {
-            Err(format!("({label}) is unsupported; convert it with `openssl x509 -in FILE`"))
-        }
+        "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => Err(format!(
+            "({label}) is unsupported; save it to its own file, and convert that with `openssl x509`"
+        )),
         "PKCS7" => Err(format!("({label}) is unsupported; convert it with `openssl pkcs7 -print_certs`")),
         _ if OTHER_CONTENT.iter().any(|word| label.ends_with(word)) => Ok(None),
         _ => Err(format!("({label}) is unsupported; convert it to CERTIFICATE blocks or remove it")),
@@ -91,9 +94,16 @@ fn stray_certificate(text: &str) -> Option<&'static str> {
         Some("binary data; convert DER to PEM with openssl")
     } else if STRAY_BOUNDARIES.iter().any(|boundary| text.contains(boundary)) {
         Some("a block whose -----BEGIN line is missing or damaged")
+    } else if text.split_whitespace().any(is_base64_certificate) {
+        Some("a certificate in Base64, without a -----BEGIN line")
     } else {
         None
     }
+}
+
+fn is_base64_certificate(word: &str) -> bool {
+    const PEM_LINE_CHARS: usize = 64;
+    word.len() >= PEM_LINE_CHARS && BASE64_STARTS.iter().any(|start| word.starts_with(start))
 }
 
 fn decode(body: &str) -> Option<CertificateDer<'static>> {

@@ -24,12 +24,12 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::SignatureScheme;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::certificates::{Certificates, invalid};
 use crate::error::TlsErrorKind;
 use crate::flaw::CertificateFlaw;
-use crate::system::system_authorities;
+use crate::system::SystemAuthorities;
 use crate::tls::Tls;
 use crate::verification::Verification;
 
@@ -41,7 +41,7 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct TlsClient {
     tls: Tls,
     /// The system's authorities, if they are used. Loaded once.
-    system: Arc<[CertificateDer<'static>]>,
+    system: Arc<SystemAuthorities>,
     protocols: Arc<[Vec<u8>]>,
     /// `None` selects the default rustls verifier.
     verification: Option<Verification>,
@@ -88,10 +88,16 @@ impl TlsClient {
     ) -> Result<Self, BackendError> {
         let verification = if tls.is_pinned() { Some(Verification::Pinned) } else { verification };
         let uses_system = tls.authorities.is_none() && verification != Some(Verification::None);
-        let system: Arc<[_]> = if uses_system { system_authorities()?.into() } else { Arc::default() };
+        let system = if uses_system { Arc::new(SystemAuthorities::load()) } else { Arc::default() };
+        if let Some(problem) = &system.problem
+            && system.certificates.is_empty()
+        {
+            return Err(BackendError::new(BackendErrorKind::InvalidConfig, problem.clone()));
+        }
 
         let protocols: Arc<[_]> = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        let certificates = Certificates::parse(tls.contents(), &system, &protocols, verification)?;
+        let certificates =
+            Certificates::parse(tls.contents(), &system.certificates, &protocols, verification)?;
         let current = Arc::new(Mutex::new(Arc::new(certificates)));
 
         let mut server_name = None;
@@ -116,7 +122,7 @@ impl TlsClient {
         let contents = self.tls.contents();
         if contents != current.contents
             && let Ok(changed) =
-                Certificates::parse(contents, &self.system, &self.protocols, self.verification)
+                Certificates::parse(contents, &self.system.certificates, &self.protocols, self.verification)
         {
             *current = Arc::new(changed);
         }
@@ -174,6 +180,9 @@ impl TlsClient {
 
         // Append the text from rustls where it adds information.
         let detail = match kind {
+            TlsErrorKind::UntrustedIssuer if let Some(problem) = &self.system.problem => {
+                format!("; {problem}")
+            }
             TlsErrorKind::ServerNotTls
             | TlsErrorKind::UntrustedIssuer
             | TlsErrorKind::ClientCertificateRequired
@@ -216,7 +225,7 @@ impl TlsClient {
         if contents == self.current.lock().contents {
             return None;
         }
-        Certificates::parse(contents, &self.system, &self.protocols, self.verification).err()
+        Certificates::parse(contents, &self.system.certificates, &self.protocols, self.verification).err()
     }
 
     /// Returns `true` if the crypto provider can verify a server that has a P-521 key.

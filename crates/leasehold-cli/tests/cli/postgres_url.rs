@@ -306,6 +306,15 @@ async fn tls_negotiation_and_verification_match_psql() {
     assert!(!system("SSL_CERT_FILE=ca.crt postgres://shop@127.0.0.1:$A?sslrootcert=system").await);
     assert!(!system("SSL_CERT_FILE=stranger.crt postgres://shop@localhost:$A?sslrootcert=system").await);
 
+    // An unusable block in the system's bundle only matters if the server is untrusted.
+    let unusable = authority.pem.replace("CERTIFICATE", "TRUSTED CERTIFICATE");
+    fixture.write("unrelated.crt", &(authority.pem.clone() + &unusable));
+    fixture.write("needed.crt", &(Authority::new("other").pem + &unusable));
+    assert!(system("SSL_CERT_FILE=unrelated.crt postgres://shop@localhost:$A?sslrootcert=system").await);
+    let case = "SSL_CERT_FILE=needed.crt postgres://shop@localhost:$A?sslrootcert=system";
+    let refused = text(&fixture.run(case, BINARY, &["run", "x", "--", "true"]).await.stderr);
+    assert!(refused.contains("SSL_CERT_FILE") && refused.contains("block 2"), "{refused}");
+
     let connect = async |host| {
         let config = PostgresConfig::new([fixture.expand(host)]).user("encrypted", "").database("shop");
         let backend = PostgresBackend::new(config.tls(Tls::new().authorities(&*authority.pem))).unwrap();

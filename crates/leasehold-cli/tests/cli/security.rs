@@ -74,20 +74,3 @@ async fn doctor_reports_an_untrusted_certificate() {
     let message = text(&wrong.stdout);
     assert!(message.contains("not trusted") && message.contains("tls_ca"), "{message}");
 }
-
-#[tokio::test]
-async fn an_unusable_block_in_ssl_cert_file_is_named() {
-    let directory = tempfile::tempdir().unwrap();
-    let bundle = directory.path().join("bundle.pem");
-    let plain = Authority::new("ca").pem;
-    std::fs::write(&bundle, plain.clone() + &plain.replace("CERTIFICATE", "TRUSTED CERTIFICATE")).unwrap();
-    // The command fails before it connects.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("etcds://{}", listener.local_addr().unwrap());
-
-    let refused = command(&url, &["who", "a"]).env("SSL_CERT_FILE", &bundle).output().await.unwrap();
-
-    let message = text(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(64), "{message}");
-    assert!(message.contains("SSL_CERT_FILE") && message.contains("block 2"), "{message}");
-}

@@ -58,6 +58,10 @@ fn an_unusable_block_is_named() {
         (block.replace(BEGIN, "-----BEGIN CERTIFICATE----"), "block 2 has a damaged -----BEGIN"),
         (block.replace(BEGIN, ""), "block 1 (CERTIFICATE) is followed by a block"),
         (block.replace("-----", "\u{2014}"), "block 1 (CERTIFICATE) is followed by a block"),
+        (
+            block.lines().filter(|line| !line.starts_with('-')).collect(),
+            "is followed by a certificate in Base64",
+        ),
         ("\n\x30\x05\x06\x03\x55\x04\x03".to_owned(), "block 1 (CERTIFICATE) is followed by binary data"),
     ] {
         for tls in settings(&client.key, &client.certificate, rest.as_bytes()) {
