@@ -80,7 +80,7 @@ pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), B
         check_expanded(&subject, value)?;
     }
     if matches!(name, "namespace" | "root") {
-        check_final_punctuation(&subject, value)?;
+        check_final_punctuation(&subject, value.trim_end_matches('/'))?;
     }
 
     check_blanks(value)?;
