@@ -21,7 +21,8 @@ use crate::output::{self, Format};
 /// Asks the holder to release the lock, as leasehold ask does, takes the lock away if it is still
 /// held after the grace period, and reports the result. Clients of other libraries cannot be asked,
 /// so they lose the lock immediately. With --path, a key that none of the layout's clients would
-/// write is never deleted, since it may be your data.
+/// write isn't deleted, since it may be your data. Check the path anyway, because a Redis value
+/// such as an MD5 hash looks just like a lock's token.
 ///
 /// A disconnected or paused holder only finds out later that it has lost the lock, which means that
 /// the protected resource must reject its fencing token.

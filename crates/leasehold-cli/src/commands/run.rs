@@ -159,8 +159,9 @@ async fn acquire(
         acquire_with_progress(service, lock_target, request, acquire_timeout, quiet, signals).await?;
     let WaitOutcome::Acquired(guard) = waited else { return Ok(waited) };
 
+    let keeps_trying = || guard.is_held() && acquire_timeout.has_time_left();
     let checked = tokio::select! {
-        checked = mixed_kinds::check(service, lock_target, request) => checked,
+        checked = mixed_kinds::check(service, lock_target, request, keeps_trying) => checked,
         signal = signals.next_terminating(|| ()) => return Ok(WaitOutcome::Signalled(signal)),
     };
     if let Err(error) = checked {

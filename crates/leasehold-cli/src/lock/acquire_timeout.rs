@@ -70,6 +70,15 @@ impl AcquireTimeout {
         })
     }
 
+    /// Returns `true` if the command would still wait for its lock.
+    pub(crate) fn has_time_left(self) -> bool {
+        match self {
+            Self::Never => true,
+            Self::After(wait) => wait.started.elapsed() < wait.timeout,
+            Self::Immediate => false,
+        }
+    }
+
     /// Returns the time left for connecting, or `None` if the connect timeout applies.
     pub(crate) fn connect_budget(self) -> Option<Duration> {
         match self {

@@ -13,6 +13,8 @@
 //!    every command refused at once, none would, so the check waits for an overdue holder.
 //! 5. The check creates no entry, so it can be dropped at any time. The caller must release its
 //!    lock unless the check passes.
+//! 6. The check is part of the acquisition, so it keeps trying during an outage for as long as the
+//!    command would have waited, provided that it still has its lock.
 
 use std::time::Duration;
 
@@ -31,12 +33,16 @@ use crate::lock::target::LockTarget;
 /// How often to check for a pending expiry. The check doesn't send a request.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// Fails if the target is held as the other kind of lock, or if the service can't tell. The lock of
-/// `request` must already be held.
+/// `request` must already be held. An outage only fails the check once `keeps_trying` returns
+/// `false`.
 pub(crate) async fn check(
     service: &Service,
     lock_target: &LockTarget,
     request: &LockRequest,
+    keeps_trying: impl Fn() -> bool,
 ) -> Result<(), CliError> {
     let coordinator = match service {
         Service::Queues(coordinator) => coordinator,
@@ -53,12 +59,19 @@ pub(crate) async fn check(
     };
 
     let admin = coordinator.admin();
-    let mut holders = read_holders(&admin, other, name).await?;
+    let read = async || loop {
+        match read_holders(&admin, other, name).await {
+            Err(error) if error.is_retryable() && keeps_trying() => sleep(RETRY_DELAY).await,
+            holders => return holders,
+        }
+    };
+
+    let mut holders = read().await?;
     if !holders.is_empty()
         && let Some(due_in) = admin.pending_expiry(other, name).await?
     {
         wait_for_expiry(&admin, other, name, due_in).await?;
-        holders = read_holders(&admin, other, name).await?;
+        holders = read().await?;
     }
     if holders.is_empty() {
         return Ok(());

@@ -1,6 +1,11 @@
 //! `leasehold run` with a name that is used as both a plain lock and a read/write lock.
 
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
 use leasehold_testkit::soon;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::cron::database;
 use crate::fixture::{BINARY, check, spawn_cli, spawn_holder, status, wait_for_exit_code, wait_until_queued};
@@ -63,4 +68,49 @@ async fn a_dead_holder_stops_counting_once_it_expires() {
     reader.kill().await;
 
     soon(async { while status(url, &["run", "a", "--", "true"]).await != Some(0) {} }).await;
+}
+
+/// Relays a connection, but closes it at each request about a read/write lock until the outage that
+/// the first one starts is over.
+async fn relay(mut client: TcpStream, server: String, outage_ends: Arc<OnceLock<Instant>>) {
+    let mut server = TcpStream::connect(server).await.unwrap();
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
+
+    let requests = async {
+        let mut buffer = [0; 16384];
+        while let Ok(length @ 1..) = from_client.read(&mut buffer).await {
+            let is_check = String::from_utf8_lossy(&buffer[..length]).contains("rw-locks/");
+            if is_check
+                && Instant::now() < *outage_ends.get_or_init(|| Instant::now() + Duration::from_secs(8))
+            {
+                return;
+            }
+            let _ = to_server.write_all(&buffer[..length]).await;
+        }
+    };
+    tokio::select! {
+        () = requests => {}
+        _ = copy(&mut from_server, &mut to_client) => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_may_wait_outlasts_an_outage_during_the_check() {
+    let (server, _) = start_redis().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}/jobs", listener.local_addr().unwrap());
+    let outage_ends = Arc::new(OnceLock::new());
+    let relaying = async {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(relay(client, server.endpoint(), outage_ends.clone()));
+        }
+    };
+
+    tokio::select! {
+        () = relaying => panic!("the relay has stopped"),
+        _ = check(&url, "run a --wait 10m --ttl 1h -- true", 0) => {}
+    }
+
+    assert!(outage_ends.get().is_some());
 }
