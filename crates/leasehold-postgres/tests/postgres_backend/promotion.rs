@@ -124,8 +124,11 @@ async fn a_holder_can_reconnect_while_the_registers_are_locked() {
     admin.run("BEGIN; LOCK TABLE leasehold.registers").await;
 
     proxy.reset();
+    until(async || proxy.connections() == 0).await;
+    proxy.heal();
+    drop(guard);
 
-    soon(guard.release()).await.unwrap();
+    admin.until_count("leasehold.entries", 0).await;
 }
 
 #[tokio::test]
