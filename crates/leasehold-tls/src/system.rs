@@ -35,7 +35,11 @@ impl SystemAuthorities {
                 certificates.extend(skipped);
                 Self { certificates, problem: None }
             }
-            Err(error) => Self { certificates, problem: Some(error.message().to_owned()) },
+            Err(error) => {
+                // A handshake error has its own advice, and no room for more.
+                let problem = error.message().split("; ").next().map(str::to_owned);
+                Self { certificates, problem }
+            }
         }
     }
 }
