@@ -7,7 +7,7 @@ use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, Server
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::fixture::{TEST_TIMEOUT, command};
+use crate::fixture::TEST_TIMEOUT;
 
 async fn output(url: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
