@@ -166,11 +166,13 @@ pub mod once {
     pub use crate::recipes::once::{Completion, JobResult, Occurrence, OccurrenceState};
 }
 
-/// Counters, and the types returned by a [`Register`].
+/// Counters, the registers under a prefix, and the types returned by a [`Register`].
 pub mod register {
     pub use crate::contract::session::VersionedValue;
     pub use crate::recipes::counter::Counter;
-    pub use crate::recipes::register::{RegisterStream, Updated};
+    pub use crate::recipes::register::{
+        RegisterEvent, RegisterMap, RegisterMapStream, RegisterStream, Registers, Updated,
+    };
 }
 
 /// Types that describe a [`Schedule`] and its runs.

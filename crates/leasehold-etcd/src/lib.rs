@@ -78,6 +78,9 @@
 //! - Deleting a register takes one transaction, which etcd accepts even when its database is full.
 //!   When listing registers, the backend reads only their keys. Each page of results takes one
 //!   request, or up to three if you are listing `Once` records.
+//! - To watch the registers under a prefix, the backend opens one watch and reads up to 1,024
+//!   registers per request. Changes arrive with their values. Twice per TTL, one request for the
+//!   number of keys and the recently written ones verifies that no event was lost.
 //! - The backend renews each session three times per TTL. To do so, it sends a keep-alive message
 //!   and reads the session key.
 
@@ -96,6 +99,7 @@ pub mod properties;
 mod queue;
 mod reader;
 mod register;
+mod register_feed;
 mod scheme;
 mod session;
 mod unsupported_server;

@@ -10,6 +10,7 @@ use std::time::SystemTime;
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Namespace, random_id};
 use leasehold_core::config::HolderInfo;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -77,7 +78,11 @@ pub(crate) fn entry_name(queue: &KeyPath, attempt: AttemptId) -> String {
 
 /// Returns the name of a register. The names of a hashed kind are sorted by their [`rank`].
 pub(crate) fn register_name(register: &KeyPath) -> String {
-    format!("{NAME_PREFIX}{}-{}", readable(register.as_str()), hash(&[register.as_str()]))
+    name_of_register(register.as_str())
+}
+
+fn name_of_register(path: &str) -> String {
+    format!("{NAME_PREFIX}{}-{}", readable(path), hash(&[path]))
 }
 
 /// Returns the number in the first eight hexadecimal digits. Missing digits count as zeros.
@@ -296,6 +301,26 @@ impl Layout {
             _ => self.labels(&record).iter().all(|(key, value)| metadata.labels.get(*key) == Some(value)),
         };
         if is_valid { Some(record) } else { None }
+    }
+
+    /// Returns the path of the register that a Lease stores. This works even if the record is
+    /// damaged, as long as it is still JSON and names the right path.
+    pub(crate) fn register_path(metadata: &Metadata) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Named {
+            path: String,
+        }
+        #[derive(Deserialize)]
+        struct Stored {
+            register: Named,
+        }
+
+        if metadata.labels.get(KIND)? != "register" {
+            return None;
+        }
+        let Stored { register: Named { path } } =
+            serde_json::from_str(metadata.annotations.get(RECORD)?).ok()?;
+        if name_of_register(&path) == metadata.name { Some(path) } else { None }
     }
 
     pub(crate) fn decode_all(&self, objects: impl IntoIterator<Item = Object>) -> Result<Vec<Lease>> {

@@ -187,6 +187,16 @@ impl Lease {
         }
     }
 
+    pub(crate) fn has_staged_write(&self) -> bool {
+        self.register_record().is_some_and(|record| record.staged.is_some())
+    }
+
+    /// Returns `true` if a watcher should read its register after this event. One that read a
+    /// staged write would race with the writer.
+    pub(crate) fn is_worth_reading(&self) -> bool {
+        self.is_deleted || !self.has_staged_write()
+    }
+
     pub(crate) fn is_stamped(&self) -> bool {
         self.entry_record().is_some_and(|record| record.stamp.is_some())
     }

@@ -24,7 +24,8 @@ use leasehold_core::backend::store::{
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
     Finding, Fingerprint, GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry,
-    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    OwnEntry, RegisterWrite, RegisterWriteOutcome, ReportRegisters, Session, SessionOptions, UpdateEntry,
+    VersionedValue,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -168,6 +169,16 @@ impl<S: Store> Store for FaultyStore<S> {
             () = cut_and_healed => {}
             () = self.store.wait_reconnected() => {}
         }
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        kind: KeyKind,
+        prefix: &str,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        self.store.follow_registers(session, kind, prefix, report).await
     }
 
     async fn reload(&self) {

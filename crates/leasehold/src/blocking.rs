@@ -39,11 +39,11 @@
 //! # Available types
 //!
 //! There are blocking versions of [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`],
-//! [`MultiLock`], [`QuorumLock`], [`Election`], [`Group`], [`Register`], [`Counter`], [`Barrier`],
-//! [`DoubleBarrier`], [`CountDownLatch`], [`Once`], [`Schedule`], [`SingleFlight`] and [`Admin`],
-//! and of their guards. The `redis` feature adds `SingleKeyClient`. Streams become iterators, which
-//! also have a `next_for` method that takes a timeout. Values, events, errors and
-//! [`fencing`](crate::fencing) are shared with the async API.
+//! [`MultiLock`], [`QuorumLock`], [`Election`], [`Group`], [`Register`], [`Registers`],
+//! [`Counter`], [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`], [`Once`], [`Schedule`],
+//! [`SingleFlight`] and [`Admin`], and of their guards. The `redis` feature adds `SingleKeyClient`.
+//! Streams become iterators, which also have a `next_for` method that takes a timeout. Values,
+//! events, errors and [`fencing`](crate::fencing) are shared with the async API.
 //!
 //! # Methods without a blocking version
 //!
@@ -104,6 +104,7 @@ mod mutex;
 mod once;
 mod quorum_lock;
 mod register;
+mod registers;
 mod rw_lock;
 mod schedule;
 mod semaphore;
@@ -127,6 +128,7 @@ pub use mutex::{Mutex, MutexGuard};
 pub use once::Once;
 pub use quorum_lock::QuorumLock;
 pub use register::Register;
+pub use registers::{RegisterMapStream, Registers};
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use schedule::Schedule;
 pub use semaphore::{Semaphore, SemaphorePermit};

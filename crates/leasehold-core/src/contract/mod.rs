@@ -16,6 +16,7 @@ pub(crate) mod loss;
 pub(crate) mod path_cache;
 pub(crate) mod queue;
 pub(crate) mod recipe;
+pub(crate) mod register_feed;
 pub(crate) mod register_scan;
 pub(crate) mod renewal;
 mod renewal_record;

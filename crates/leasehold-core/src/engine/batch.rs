@@ -18,15 +18,19 @@ const CONCURRENT_READS: usize = 32;
 /// The size of a batch while we don't know how large the values are.
 pub(crate) const FIRST_SIZE: usize = 16;
 
-/// Returns the number of reads per batch at which replies like these have a moderate size. A much
-/// larger reply could time out, or delay the session's renewals.
-pub(crate) fn size_after(outcomes: &[Result<BatchAnswer, BackendError>]) -> usize {
+/// Returns the number of reads per batch at which the reply has a moderate size. A much larger
+/// reply could time out, or delay the session's renewals.
+pub(crate) fn size_for(bytes_per_read: usize) -> usize {
     const REPLY_BYTES: usize = 4 << 20;
 
+    (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
+}
+
+/// Returns the [size](size_for) of a batch whose answers are like these.
+pub(crate) fn size_after(outcomes: &[Result<BatchAnswer, BackendError>]) -> usize {
     let answers = outcomes.iter().flatten();
     let total_bytes: usize = answers.clone().map(BatchAnswer::value_bytes).sum();
-    let Some(bytes_per_read) = total_bytes.checked_div(answers.count()) else { return FIRST_SIZE };
-    (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
+    total_bytes.checked_div(answers.count()).map_or(FIRST_SIZE, size_for)
 }
 
 /// Returns the size of a batch that should take `time`, given that one of `size` took `elapsed`.

@@ -14,6 +14,7 @@ mod leases;
 mod maintenance;
 mod once_records;
 mod overload;
+mod prefix_watches;
 mod registers;
 mod replaced_leader;
 mod restores;

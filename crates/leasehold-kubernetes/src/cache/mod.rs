@@ -15,6 +15,7 @@
 //! 5. A waiter registers with `changed` before it checks. A dropped waiter leaves at most a request
 //!    for a listing.
 
+mod register_events;
 mod state;
 
 use std::time::Duration;
@@ -24,6 +25,8 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(crate) use self::register_events::MAX_PENDING_EVENTS;
+use self::register_events::RegisterEvents;
 pub(crate) use self::state::{SeenSession, State};
 use crate::Result;
 use crate::connection::{Api, Call, Event, Listing, Watch};
@@ -63,6 +66,7 @@ pub(crate) struct Cache {
     listing_wanted: Notify,
     changed: Notify,
     pub(crate) reconnected: Notify,
+    pub(crate) register_events: RegisterEvents,
 }
 
 impl Cache {
@@ -158,6 +162,7 @@ impl Cache {
 
         self.progress.lock().wants_new_watch = false;
         self.state.lock().register_signals.send_all();
+        self.register_events.close_all();
 
         call.watch(&layout.select_all(), self.revision()).await
     }
@@ -250,10 +255,18 @@ impl Cache {
 
     fn apply(&self, layout: &Layout, events: Vec<Event>) -> Result<()> {
         for event in events {
+            let (Event::Modified(object) | Event::Deleted(object)) = &event;
+            let register = Layout::register_path(&object.metadata);
             let lease = match event {
                 Event::Modified(object) => layout.decode(object)?,
                 Event::Deleted(object) => Lease { is_deleted: true, ..layout.decode(object)? },
             };
+
+            if let Some(register) = register
+                && lease.is_worth_reading()
+            {
+                self.register_events.send(&register);
+            }
             self.state.lock().apply(lease);
         }
 

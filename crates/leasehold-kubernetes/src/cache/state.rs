@@ -145,9 +145,7 @@ impl State {
 
     /// Applies an event, which may be older than the last listing.
     pub(super) fn apply(&mut self, lease: Lease) {
-        // A waiter that read a staged write would race with its writer.
-        let has_staged_write = lease.register_record().is_some_and(|record| record.staged.is_some());
-        if lease.is_deleted || !has_staged_write {
+        if lease.is_worth_reading() {
             self.register_signals.send(&lease.name);
         }
 

@@ -7,6 +7,7 @@ pub(crate) mod leftovers;
 mod listings;
 mod read_batch;
 pub(crate) mod reader;
+mod register_feed;
 mod registers;
 mod session;
 
@@ -21,16 +22,17 @@ use leasehold_core::backend::store::{
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
     GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
-    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    RegisterWriteOutcome, ReportRegisters, Session, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::register_feed::RegisterFeed;
 use self::session::LeaseSession;
 use crate::Result;
 use crate::connection::Api;
 use crate::layout::{entry_name, register_name};
-use crate::lease::{Base64, Lease};
+use crate::lease::Lease;
 
 pub(crate) struct KubernetesStore {
     session: Arc<LeaseSession>,
@@ -206,10 +208,7 @@ impl Store for KubernetesStore {
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
         let call = self.session.api.call("reading a register");
         let lease = self.session.read_register(&call, &register_name(register)).await?;
-
-        let Some(lease) = lease else { return Ok(None) };
-        let Some(record) = lease.register_record() else { return Ok(None) };
-        Ok(record.value.clone().map(|Base64(value)| VersionedValue { value, version: lease.version() }))
+        registers::content_of(&call, lease.as_ref())
     }
 
     async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>> {
@@ -245,6 +244,18 @@ impl Store for KubernetesStore {
         let call = self.session.api.call("listing registers");
         registers::list_keys(&call, &self.session.layout, Some(&self.session), kind, &page.after, page.limit)
             .await
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        kind: KeyKind,
+        prefix: &str,
+        report: ReportRegisters<'_>,
+    ) -> Result<()> {
+        let LeaseSession { api, layout, .. } = &*self.session;
+        let feed = RegisterFeed { api, layout, lease_session: Some(&self.session), kind, prefix };
+        feed.follow(session, report).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

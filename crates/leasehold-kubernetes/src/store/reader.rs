@@ -10,15 +10,16 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BatchAnswer, BatchRead, Entry, KeyKind, KeyPage, KeyPath, VersionedValue, async_trait,
-    scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, KeyKind, KeyPage, KeyPath, ReportRegisters, Session,
+    VersionedValue, async_trait, scan_registers,
 };
 
 use super::read_batch::{Listed, queues_to_list};
-use super::registers::{list_keys, record_of};
+use super::register_feed::RegisterFeed;
+use super::registers::{content_of, list_keys};
 use crate::connection::Api;
 use crate::layout::{Layout, register_name};
-use crate::lease::{Base64, Lease, Record};
+use crate::lease::{Lease, Record};
 
 /// With more sessions than this, we list them all instead of reading them one by one.
 const MAX_SINGLE_READS: usize = 4;
@@ -80,10 +81,7 @@ impl Reader for KubernetesReader {
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let call = self.api.call("reading a register");
         let Some(object) = call.get(&register_name(register)).await? else { return Ok(None) };
-
-        let lease = self.layout.decode(object)?;
-        let value = record_of(&call, &lease)?.value.clone();
-        Ok(value.map(|Base64(value)| VersionedValue { value, version: lease.version() }))
+        content_of(&call, Some(&self.layout.decode(object)?))
     }
 
     async fn read_batch(&self, reads: &[BatchRead]) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
@@ -99,6 +97,17 @@ impl Reader for KubernetesReader {
         listed.list_registers(&self.api.call(WHAT), &self.layout, reads).await?;
 
         Ok(listed.answers(reads))
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        kind: KeyKind,
+        prefix: &str,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        let feed = RegisterFeed { api: &self.api, layout: &self.layout, lease_session: None, kind, prefix };
+        feed.follow(session, report).await
     }
 
     async fn registers(

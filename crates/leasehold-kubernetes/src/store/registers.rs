@@ -17,7 +17,7 @@
 
 use leasehold_core::backend::RegisterWriteOutcome::{NotHeld, VersionDiffers, Written};
 use leasehold_core::backend::{
-    BackendErrorKind, HeldEntry, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
+    BackendErrorKind, HeldEntry, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
 
 use super::session::LeaseSession;
@@ -27,7 +27,7 @@ use crate::connection::Call;
 use crate::layout::{Layout, entry_name, rank, register_name};
 use crate::lease::{Base64, Lease, Record, RegisterRecord, StagedWrite};
 
-const PAGE_SIZE: usize = 500;
+pub(super) const PAGE_SIZE: usize = 500;
 
 /// The outcome of an attempt to finish a staged write.
 enum FinishOutcome {
@@ -44,7 +44,7 @@ fn version_of(register: Option<&Lease>) -> u64 {
 }
 
 /// Returns the record stored in a register's Lease.
-pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a RegisterRecord> {
+fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a RegisterRecord> {
     if let Some(record) = lease.register_record() {
         return Ok(record);
     }
@@ -59,6 +59,13 @@ pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a Reg
         )
     };
     Err(call.error(kind, &format!("the Lease {} {problem}", lease.name)).with_remedy(kind, remedy))
+}
+
+/// Returns the content of a register's Lease, as it was before any staged write.
+pub(super) fn content_of(call: &Call<'_>, lease: Option<&Lease>) -> Result<Option<VersionedValue>> {
+    let Some(lease) = lease else { return Ok(None) };
+    let value = record_of(call, lease)?.value.clone();
+    Ok(value.map(|Base64(value)| VersionedValue { value, version: lease.version() }))
 }
 
 impl LeaseSession {

@@ -13,4 +13,5 @@ mod fixture;
 mod guarded_writes;
 mod kubeconfig;
 mod lost_events;
+mod prefix_watches;
 mod reverse_proxy;

@@ -40,9 +40,10 @@ pub enum Operation {
     Write,
     /// Deleting a register (`Session::delete`).
     Delete,
-    /// Listing registers (`Session::registers`).
+    /// Listing registers (`Session::registers`), or reading those under a prefix
+    /// (`Session::follow_registers`).
     Registers,
-    /// Waiting for a register to change (`Session::register_changed`).
+    /// Waiting for a register to change (`Session::register_changed`), or for any under a prefix.
     RegisterChanged,
 }
 

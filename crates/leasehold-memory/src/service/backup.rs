@@ -119,6 +119,7 @@ impl ServiceState {
         self.queues = backup.queues;
         self.tombstones = backup.tombstones;
         self.registers = backup.registers;
+        self.register_log.reset();
     }
 }
 

@@ -3,7 +3,8 @@
 pub(crate) mod backup;
 pub(crate) mod events;
 pub(crate) mod queue_table;
-mod register_table;
+mod register_log;
+pub(crate) mod register_table;
 pub(crate) mod shared;
 pub(crate) mod state;
 mod undo_log;

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::session_lost;
 use crate::service::events::{EntryEvent, RemovalReason};
 use crate::service::queue_table::QueueRecord;
+use crate::service::register_log::RegisterLog;
 use crate::service::undo_log::UndoLog;
 
 /// The maximum size of an entry's or register's value.
@@ -43,6 +44,8 @@ pub(crate) enum Topic {
     Queue(Arc<KeyPath>),
     /// A register.
     Register(Arc<KeyPath>),
+    /// Any register.
+    Registers,
 }
 
 /// The waiters and sessions to wake after a transaction has unlocked the state.
@@ -74,6 +77,7 @@ pub(crate) struct ServiceState {
     /// The withdrawn attempts, each with the session that keeps its tombstone.
     pub(crate) tombstones: HashMap<(Arc<KeyPath>, AttemptId), u64>,
     pub(crate) registers: BTreeMap<Arc<KeyPath>, VersionedValue>,
+    pub(crate) register_log: RegisterLog,
     /// The events of the current transaction, if an event hook is set.
     pub(crate) changes: Option<Vec<EntryEvent>>,
     /// The history of the queues, if a fault hook is set.
@@ -91,6 +95,13 @@ impl ServiceState {
     /// Schedules a wakeup for the waiters of `topic`.
     pub(crate) fn notify_waiters(&mut self, topic: &Topic) {
         self.waiters.mark_changed(topic, &mut self.wakeups.waiters);
+    }
+
+    /// Schedules a wakeup for everyone who waits on `register` or follows a prefix.
+    pub(crate) fn notify_register_changed(&mut self, register: &Arc<KeyPath>) {
+        self.register_log.push(Arc::clone(register));
+        self.notify_waiters(&Topic::Register(Arc::clone(register)));
+        self.notify_waiters(&Topic::Registers);
     }
 
     /// Opens a session. The token is cancelled when the session ends.
@@ -152,7 +163,7 @@ impl ServiceState {
 
         let registers = std::mem::take(&mut self.registers);
         for register in registers.into_keys() {
-            self.notify_waiters(&Topic::Register(register));
+            self.notify_register_changed(&register);
         }
     }
 

@@ -54,6 +54,7 @@ mod deletion;
 mod enqueueing;
 mod entry_updates;
 mod fault_injection;
+mod following;
 mod guarded_writes;
 mod long_queue;
 mod memory_test_service;
@@ -209,5 +210,10 @@ table! {
     batches::a_full_batch_returns_long_queues_whole "Session 11"
     batches::a_batch_of_the_largest_values_succeeds "Session 11"
     batches::a_fingerprint_matches_until_the_register_changes "Session 12"
+    following::the_first_report_has_exactly_the_registers_under_the_prefix "Session 13"
+    following::writes_and_deletions_are_reported_in_order "Session 13"
+    following::changes_are_reported_without_notifications "Session 13"
+    following::changes_while_disconnected_are_reported "Session 13"
+    following::a_restore_is_reported "Session 13"
     model_based::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
 }

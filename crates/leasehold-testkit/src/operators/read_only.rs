@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::admin::Recipe;
 use leasehold_core::backend::KeyPath;
+use leasehold_core::register::RegisterEvent;
 use leasehold_core::{Coordinator, ErrorKind, Timetable};
 
 use super::helpers::{BusyLock, PASSWORD, access, assert_short_error, builder};
@@ -49,6 +50,7 @@ async fn assert_state(reader: &Coordinator, exists: bool) {
     assert_eq!(reader.admin().schedules("").await.expect("listed").len(), count);
     let read = reader.register(NAME).read().await.expect("read");
     assert_eq!(read.map(|read| read.value == "value"), exists.then_some(true));
+    assert_eq!(reader.registers("").list().await.expect("listed").len(), count);
 }
 
 async fn reader(fixture: &Fixture) -> Coordinator {
@@ -114,6 +116,7 @@ pub(super) async fn read_only_watches_survive_an_outage(fixture: Fixture) {
     let reader = reader(&fixture).await;
     let mut members = reader.group(NAME).watch().expect("a valid name");
     let mut values = reader.register(NAME).watch().expect("a valid name");
+    let mut registers = reader.registers(NAME).watch().expect("a valid prefix");
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
 
     let member = coordinator.group(NAME).join("").await.expect("joined");
@@ -130,6 +133,9 @@ pub(super) async fn read_only_watches_survive_an_outage(fixture: Fixture) {
         next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value))
             .await
             .expect("read");
+        let is_written =
+            |event: &RegisterEvent| matches!(event, RegisterEvent::Put(_, seen) if seen.value == value);
+        next_matching(&mut registers, value, |events| events.iter().any(is_written)).await;
     }
 
     drop(member);

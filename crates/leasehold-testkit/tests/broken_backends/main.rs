@@ -8,6 +8,7 @@
 //! When you add a clause that mutual exclusion or a write depends on, add a row here, or list the
 //! clause under "What the suite can't test" in `leasehold_testkit::contract`.
 
+mod following;
 mod queue;
 mod session;
 mod store;
@@ -125,6 +126,14 @@ table! {
         "sessions::own_entries_lists_only_entries_owned_by_the_session", "left: []";
     DeletionChecksThenDeletes: "Session 9",
         "races::exactly_one_conditional_change_succeeds_per_version", "exactly one change";
+    FirstReportIsOnePage: "Session 13",
+        "following::the_first_report_has_exactly_the_registers_under_the_prefix", "the first report is wrong";
+    ReportsOmitDeletions: "Session 13",
+        "following::writes_and_deletions_are_reported_in_order", "a deletion is reported";
+    FollowingTrustsNotifications: "Session 13",
+        "following::changes_are_reported_without_notifications", "a write without a notification";
+    FollowingResumesFromAVersion: "Session 13",
+        "following::a_restore_is_reported", "the restored registers";
 
     LostWriteIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::a_write_on_a_broken_connection_is_indeterminate", "the write was applied";

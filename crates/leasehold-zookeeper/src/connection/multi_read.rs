@@ -38,8 +38,8 @@ impl Request<'_> {
         Ok(values.collect())
     }
 
-    /// Returns the stat of each node, or the server's error for that node. The nodes should have no
-    /// data, because a multi-read can't leave it out.
+    /// Returns the stat of each node, or the server's error for that node. The nodes should have
+    /// little data, because a multi-read can't leave it out.
     pub(crate) async fn read_stats(
         &self,
         paths: &[impl AsRef<str> + Sync],

@@ -14,7 +14,7 @@
 //!    can't join the watch in the meantime, so anyone who waits after a reload starts with a fresh
 //!    read.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
-//!    Persistent watches are not restored, so only [observers](crate::queue::observer) use them.
+//!    Persistent watches are not restored, so their users add them again themselves.
 //! 6. A shared future appears to be pending while another thread is polling it. We poll `fired`
 //!    under a mutex so that [`RegisteredWatch::is_pending`] sees every event that the client has
 //!    delivered.
@@ -23,14 +23,14 @@
 //! takes several requests if they exceed 128 KiB. `zookeeper-client` 0.11.2 treats the second reply
 //! as an error, and the session never reconnects. We therefore limit each client to
 //! [`MAX_PATH_BYTES`] of watched paths, or [`MAX_PERSISTENT_PATH_BYTES`] including observers.
-//! Beyond that, watches fall back to polling: they fire after [`POLL_INTERVAL`] and the waiter
-//! reads again. A polling watch is not shared, because its initial state goes stale. Entries are
-//! [polled in batches](crate::queue::polled_entries) instead, unless their values are large.
+//! Beyond that, nodes are [polled in batches](super::polled_nodes). For a node that can't be, such
+//! as one with a large value, the watch fires after [`POLL_INTERVAL`] and the waiter reads again.
+//! Such a watch is not shared, because its initial state goes stale.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
@@ -60,6 +60,9 @@ const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 /// optimisation.
 const MAX_OPTIONAL_PATH_BYTES: usize = 32 * 1024;
 
+/// The budget for a session's registers. Beyond this, they share a watch on their directory.
+const MAX_REGISTER_PATH_BYTES: usize = 24 * 1024;
+
 /// How much of the budget watches without a waiter may use. Beyond this, they are removed
 /// immediately.
 const MAX_UNUSED_PATH_BYTES: usize = 16 * 1024;
@@ -84,10 +87,28 @@ pub(crate) enum WatchKind {
 }
 
 impl WatchKind {
-    fn budget(self) -> usize {
+    pub(crate) fn budget(self) -> Budget {
         match self {
-            Self::VersionedEntry => MAX_HOLDER_PATH_BYTES,
-            Self::Data | Self::Children(_) | Self::Creation => MAX_PATH_BYTES,
+            Self::VersionedEntry => Budget::Holders,
+            Self::Data | Self::Children(_) | Self::Creation => Budget::Waiters,
+        }
+    }
+}
+
+/// A limit on the total length of a client's watched paths.
+#[derive(Clone, Copy)]
+pub(crate) enum Budget {
+    Holders,
+    Waiters,
+    Persistent,
+}
+
+impl Budget {
+    fn bytes(self) -> usize {
+        match self {
+            Self::Holders => MAX_HOLDER_PATH_BYTES,
+            Self::Waiters => MAX_PATH_BYTES,
+            Self::Persistent => MAX_PERSISTENT_PATH_BYTES,
         }
     }
 }
@@ -176,6 +197,10 @@ pub(crate) struct Watches {
     bytes: Arc<AtomicUsize>,
     /// How much of `bytes` is taken up by this session's watches that no longer have a waiter.
     unused_bytes: Arc<AtomicUsize>,
+    /// How much of `bytes` is taken up by this session's registers.
+    register_bytes: Arc<AtomicUsize>,
+    /// Set once a server has rejected a persistent watch on a directory of registers.
+    pub(crate) lacks_persistent: AtomicBool,
     closing: CancellationToken,
 }
 
@@ -224,7 +249,14 @@ impl Watches {
         clients.retain(|_, bytes| Arc::strong_count(bytes) > 1);
         let bytes = clients.entry(client.session_id().0).or_default().clone();
 
-        Self { table: Mutex::default(), bytes, unused_bytes: Arc::default(), closing }
+        Self {
+            table: Mutex::default(),
+            bytes,
+            unused_bytes: Arc::default(),
+            register_bytes: Arc::default(),
+            lacks_persistent: AtomicBool::new(false),
+            closing,
+        }
     }
 
     /// Returns `true` if the session can afford watches that are only an optimisation.
@@ -232,13 +264,23 @@ impl Watches {
         self.bytes.load(Relaxed) < MAX_OPTIONAL_PATH_BYTES
     }
 
-    /// Returns `true` if the budget for `kind` has room for another `bytes` of paths.
-    pub(crate) fn has_room(&self, kind: WatchKind, bytes: usize) -> bool {
-        self.bytes.load(Relaxed) + bytes <= kind.budget()
+    /// Returns `true` if `budget` has room for another `bytes` of paths.
+    pub(crate) fn has_room(&self, budget: Budget, bytes: usize) -> bool {
+        self.bytes.load(Relaxed) + bytes <= budget.bytes()
+    }
+
+    /// Returns `None` if a register may not have a watch of its own. Like a holder, it never gets
+    /// the part of the budget that is reserved for waiters.
+    pub(crate) fn reserve_register(&self, client: &Client, path: &str) -> Option<Reservation> {
+        let bytes = path_bytes(client, path);
+        if !self.has_room(Budget::Holders, bytes) {
+            return None;
+        }
+        Reservation::new(&self.register_bytes, bytes, MAX_REGISTER_PATH_BYTES)
     }
 
     pub(crate) fn reserve_persistent(&self, client: &Client, path: &str) -> Option<Reservation> {
-        Reservation::new(&self.bytes, path_bytes(client, path), MAX_PERSISTENT_PATH_BYTES)
+        Reservation::new(&self.bytes, path_bytes(client, path), Budget::Persistent.bytes())
     }
 
     /// Returns the existing watch for `kind` and `path`, or creates one if there is none or it is
@@ -253,7 +295,7 @@ impl Watches {
             return shared.clone();
         }
 
-        let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget());
+        let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget().bytes());
         let is_watched = reservation.is_some();
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
         let watch = Arc::new(Watch { key: key.clone(), reservation, watches: self.clone(), registered });

@@ -21,8 +21,8 @@
 //!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. For both reasons,
 //!    every listing after the first adds the watch again. After a reconnect, all nodes get new
 //!    stamps.
-//! 6. If the [path budget](crate::connection::watches) is exhausted, the replica polls until there
-//!    is room again.
+//! 6. If the [path budget](crate::connection::watches) is exhausted, the directory is polled until
+//!    there is room again.
 //! 7. A server that uses `WatchManagerOptimized` rejects persistent watches. In that case, the
 //!    replica sets a one-shot watch on the children and lists them whenever it fires. Like polling,
 //!    this misses changes to values, which the engine's reconciliation picks up.
@@ -39,7 +39,8 @@ use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry};
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, SessionState, WatchedEvent};
 
-use crate::connection::watches::{POLL_INTERVAL, Reservation};
+use crate::connection::polled_nodes::{self, Seen};
+use crate::connection::watches::{Budget, Reservation};
 use crate::connection::{Connection, watch_retry};
 use crate::error::{self, Idempotency};
 use crate::queue::layout::{Child, NodeName};
@@ -240,7 +241,9 @@ impl Observer {
                 self.open().await
             }
             WatchState::Polling => {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                let path = &self.reader.directory().path;
+                let seen = Seen::Children(self.nodes.lock().listed_revision);
+                polled_nodes::wait_changed(&self.connection, path, seen, Some(Budget::Persistent)).await;
                 self.open().await
             }
             WatchState::OneShot => {

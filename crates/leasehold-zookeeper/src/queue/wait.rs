@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use leasehold_core::backend::{AttemptId, BackendError, Mode};
 
-use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
+use crate::connection::polled_nodes::{self, Seen};
+use crate::connection::watch_retry::WatchHandle;
+use crate::connection::watches::{Budget, InitialState, NodeEvent, WatchKind};
 use crate::connection::{Connection, session_lost, watch_retry};
 use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
-use crate::queue::polled_entries;
 use crate::queue::reader::QueueReader;
 
 /// Why a caller that was waiting for an entry woke up.
@@ -43,9 +44,9 @@ pub(crate) async fn entry_changed(
             return Ok(WakeReason::Unknown);
         }
 
-        if !watch.registered.is_watched && value_bytes <= polled_entries::MAX_VALUE_BYTES {
+        if !watch.registered.is_watched && polled_nodes::is_small(value_bytes) {
             drop(watch);
-            polled_entries::wait_changed(connection, kind, path, changed).await;
+            polled_nodes::wait_changed(connection, &path, Seen::Data(changed), Some(kind.budget())).await;
             return Ok(WakeReason::Unknown);
         }
 
@@ -78,7 +79,7 @@ async fn find_node(
 
 /// Waits until the queue's revision differs from `revision`.
 pub(crate) async fn queue_changed(
-    connection: &Connection,
+    connection: &Arc<Connection>,
     reader: &Arc<QueueReader>,
     revision: u64,
 ) -> Result<(), BackendError> {
@@ -92,7 +93,7 @@ pub(crate) async fn queue_changed(
         if revision == 0 {
             let watch = watch_retry::register_watch(connection, WatchKind::Creation, &directory.path).await?;
             if matches!(watch.initial, InitialState::Absent) {
-                watch_retry::wait_fired(connection, watch).await?;
+                children_changed(connection, watch, &directory.path, revision).await?;
             }
         }
         return Ok(());
@@ -110,10 +111,26 @@ pub(crate) async fn queue_changed(
 
     tokio::select! {
         biased;
-        fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
+        changed = children_changed(connection, watch, &directory.path, revision) => changed?,
         // The server detects missed events using `pzxid`, which is stuck in a saturated
         // directory.
         () = connection.wait_reconnected(), if is_saturated => {}
+    }
+    Ok(())
+}
+
+/// Waits for a directory's watch to fire, or polls the directory if it didn't get one.
+async fn children_changed(
+    connection: &Arc<Connection>,
+    watch: WatchHandle,
+    path: &str,
+    revision: u64,
+) -> Result<(), BackendError> {
+    if watch.registered.is_watched {
+        watch_retry::wait_fired(connection, watch).await?;
+    } else {
+        drop(watch);
+        polled_nodes::wait_changed(connection, path, Seen::Children(revision), Some(Budget::Waiters)).await;
     }
     Ok(())
 }

@@ -19,6 +19,13 @@ pub(super) fn kind_directory(namespace: &str, kind_segment: &str) -> String {
     format!("/{namespace}/!{kind_segment}")
 }
 
+/// Returns the directory of a register's kind, or `None` for a register that isn't in one.
+pub(super) fn kind_directory_of(node: &str) -> Option<&str> {
+    let kind_start = node.find("/!")? + 1;
+    let kind_len = node[kind_start..].find('/')?;
+    Some(&node[..kind_start + kind_len])
+}
+
 /// Returns the names of all shards, in order.
 pub(super) fn shards() -> impl Iterator<Item = String> {
     (0..=u8::MAX).map(|shard| format!("{shard:02x}"))

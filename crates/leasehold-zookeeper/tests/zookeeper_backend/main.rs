@@ -22,6 +22,7 @@ mod incompatible_server;
 mod interop;
 mod liveness;
 mod polling;
+mod prefix_watches;
 mod register_costs;
 mod registers;
 mod request_log;

@@ -25,7 +25,7 @@ async fn requests_per_call(server: &ZooKeeperServer, mut call: impl AsyncFnMut()
 }
 
 /// Creates the nodes of many registers in large transactions, without markers.
-async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
+pub(crate) async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
     let client = raw_client(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let nodes: Vec<_> = registers.iter().map(node_of).collect();

@@ -9,8 +9,8 @@ use leasehold_core::{CoordinatorBuilder, Error, Timetable};
 
 use super::wait::wait;
 use super::{
-    Admin, Barrier, CountDownLatch, Counter, DoubleBarrier, Election, Group, Mutex, Once, Register, RwLock,
-    Schedule, Semaphore, SingleFlight, macros,
+    Admin, Barrier, CountDownLatch, Counter, DoubleBarrier, Election, Group, Mutex, Once, Register,
+    Registers, RwLock, Schedule, Semaphore, SingleFlight, macros,
 };
 
 macros::handle! {
@@ -91,6 +91,11 @@ impl Coordinator {
     /// Returns a handle to the versioned register called `name`.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         self.inner.register(name).into()
+    }
+
+    /// Returns a handle to the registers and counters whose names start with `prefix`.
+    pub fn registers(&self, prefix: impl AsRef<str>) -> Registers {
+        self.inner.registers(prefix).into()
     }
 
     /// Returns a handle to the counter called `name`.

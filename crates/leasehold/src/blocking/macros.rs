@@ -200,15 +200,8 @@ macro_rules! stream {
             /// Panics if called from async code; see the [module docs](crate::blocking#panics).
             #[track_caller]
             pub fn next_for(&mut self, timeout: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
-                match $crate::blocking::wait_for(self.inner.next(), timeout) {
-                    Some(Some(item)) => Ok(Some(item)),
-                    Some(None) => {
-                        let kind = leasehold_core::ErrorKind::Closed;
-                        let error = leasehold_core::Error::new(kind, "next_for", "the coordinator is shut down");
-                        Err(error.with_name(self.name()))
-                    }
-                    None => Ok(None),
-                }
+                let next = $crate::blocking::wait::next_for(self.inner.next(), timeout);
+                next.map_err(|error| error.with_name(self.name()))
             }
 
             /// Converts to the async type.

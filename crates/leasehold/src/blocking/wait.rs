@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use leasehold_core::{Error, ErrorKind};
 use tokio::sync::oneshot;
 
 /// Blocks the current thread until a future from this crate completes, and returns the future's
@@ -94,6 +95,19 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
             Some(deadline) => timed_out = parker.park_until(deadline),
             None => parker.park(),
         }
+    }
+}
+
+/// Waits up to `timeout` for the `next` item of a stream that only ends at shutdown.
+#[track_caller]
+pub(super) fn next_for<T>(
+    next: impl Future<Output = Option<T>>,
+    timeout: Duration,
+) -> Result<Option<T>, Error> {
+    match wait_for(next, timeout) {
+        Some(Some(item)) => Ok(Some(item)),
+        Some(None) => Err(Error::new(ErrorKind::Closed, "next_for", "the coordinator is shut down")),
+        None => Ok(None),
     }
 }
 

@@ -85,3 +85,22 @@ fn encoding_stops_at_the_size_limit() {
     let error = register("endless").json::<Endless>().write(Endless).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
 }
+
+#[test]
+fn a_value_of_another_type_does_not_hide_the_rest_of_a_prefix() {
+    let coordinator = blocking::connect("memory://").unwrap();
+    coordinator.register("limits/a").write("7").unwrap();
+    coordinator.register("limits/b").write("seven").unwrap();
+    let limits = coordinator.registers("limits/").json::<u32>();
+
+    let listed = limits.list().unwrap();
+    let mut changes = limits.watch().unwrap();
+    changes.next().unwrap();
+
+    for registers in [&listed, changes.current()] {
+        assert_eq!(registers["limits/a"].as_ref().unwrap().value, 7);
+        let error = registers["limits/b"].as_ref().unwrap_err();
+        assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("limits/b")));
+        assert!(error.detail().contains("u32") && error.source().is_some(), "{error}");
+    }
+}

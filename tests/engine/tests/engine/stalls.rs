@@ -27,6 +27,7 @@ async fn run_loop(coordinator: &Coordinator, kind: &str) {
             member.ended().await;
         }
         "leaders" => drop(election.watch().unwrap().count().await),
+        "prefix" => drop(coordinator.registers("one").watch().unwrap().count().await),
         _ => drop(coordinator.register("one").watch().unwrap().count().await),
     }
 }
@@ -44,6 +45,8 @@ async fn long_running_calls_retry_rejected_requests_and_report_unhealthy() {
         ("leaders", Operation::View, Fault::Deny),
         ("register", Operation::Read, Fault::Deny),
         ("register", Operation::RegisterChanged, Fault::Deny),
+        ("prefix", Operation::Registers, Fault::Deny),
+        ("prefix", Operation::Registers, Fault::Refuse),
     ] {
         let (service, [coordinator, rival]) = setup().await;
         let _leadership = rival.election("one").campaign().await.unwrap();

@@ -2,8 +2,8 @@
 //!
 //! To support them, implement [`Reader`] and call [`open`] from
 //! [`open_read_only`](crate::backend::LockBackend::open_read_only). `open` wraps your reader in a
-//! [`Session`](crate::backend::Session) that waits by polling and rejects every change with
-//! [`ReadOnly`](crate::backend::BackendErrorKind::ReadOnly).
+//! [`Session`](crate::backend::Session) that rejects every change with
+//! [`ReadOnly`](crate::backend::BackendErrorKind::ReadOnly). By default, it waits by polling.
 
 mod queue;
 mod reader;

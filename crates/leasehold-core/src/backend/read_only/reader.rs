@@ -4,20 +4,23 @@ use std::future::pending;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::time::sleep;
 
+use crate::backend::register_polling::poll_registers;
 use crate::contract::backend_error::BackendError;
 use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Entry;
-use crate::contract::session::VersionedValue;
+use crate::contract::register_feed::ReportRegisters;
+use crate::contract::session::{Session, VersionedValue};
 
 /// How often to poll a queue or register that someone is waiting on.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Read-only access to a namespace.
 ///
-/// Each method follows the same contract as its counterpart in [`Session`](crate::backend::Session)
-/// or [`Queue`](crate::backend::Queue). None of them may change the service's data, so entries from
+/// Each method follows the same contract as its counterpart in [`Session`] or
+/// [`Queue`](crate::backend::Queue). None of them may change the service's data, so entries from
 /// expired sessions are hidden rather than removed. If only a write can prove that an answer is
 /// current, get as close as you can without one.
 ///
@@ -58,6 +61,33 @@ pub trait Reader: Send + Sync + 'static {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError>;
+
+    /// Waits until the register's version differs from `seen`. By default, this polls twice per
+    /// second.
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        loop {
+            sleep(POLL_INTERVAL).await;
+
+            match self.register_matches(register, &Fingerprint::of_version(seen)).await {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(error) if error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Follows the registers under a prefix. By default, this [polls](poll_registers) them through
+    /// `session`, which is the session that uses this reader.
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        kind: KeyKind,
+        prefix: &str,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        poll_registers(session, kind, prefix, report).await
+    }
 
     /// Waits for the reader to reconnect, after which the engine reads large registers again. You
     /// only need this if `register_matches` ignores the prefix.

@@ -2,9 +2,8 @@
 //!
 //! These stores have no built-in sessions or queues, so the backend keeps them as ordinary data.
 //! You implement [`Store`], which has one method per request, and call [`open_session`]. This
-//! module provides the rest of [`Session`](crate::backend::Session) and
-//! [`Queue`](crate::backend::Queue): it renews the session, removes expired sessions, maintains
-//! replicas and validates arguments.
+//! module provides the rest of [`Session`] and [`Queue`](crate::backend::Queue): it renews the
+//! session, removes expired sessions, maintains replicas and validates arguments.
 //!
 //! # Stored data
 //!
@@ -29,16 +28,18 @@ use futures_util::Stream;
 
 pub use self::reply::{EnqueueReply, EntryRevision, LoadedQueue, ReplicaScope, UpdateReply};
 pub use self::session::{NewSession, open_session};
+use super::register_polling::poll_registers;
 use super::replica::{EntryChange, RegisterState, WatchEvent};
 use crate::contract::backend_error::BackendError;
 use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
+use crate::contract::register_feed::ReportRegisters;
 use crate::contract::register_scan::KeyPage;
 use crate::contract::server_report::Finding;
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, VersionedValue,
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 
 /// The future returned by a [`Store`] request.
@@ -49,20 +50,19 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 /// The requests that a single session sends to a store.
 ///
 /// Implement each request as an `async fn` that follows the same contract as its counterpart in
-/// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). Every change must be
-/// atomic, and every request except `open` and `renew` must give up if it gets no reply within the
-/// request timeout.
+/// [`Session`] or [`Queue`](crate::backend::Queue). Every change must be atomic, and every request
+/// except `open` and `renew` must give up if it gets no reply within the request timeout.
 ///
 /// Reads must be [fresh](crate::backend::Capabilities::fresh_reads), so never serve them from an
 /// asynchronous replica.
 ///
 /// # Wrapping a store
 ///
-/// `warnings`, `needs_polling`, `read_batch` and `register_matches` have default implementations. A
-/// wrapper that forgets to forward them still compiles, but hides the store's warnings and makes
-/// reads more expensive. If the store needs polling, callers are also left waiting for
-/// notifications that never come. To catch this, put `#[warn(clippy::missing_trait_methods)]` on
-/// the wrapper's `impl` block.
+/// `warnings`, `needs_polling`, `read_batch`, `register_matches` and `follow_registers` have
+/// default implementations. A wrapper that forgets to forward them still compiles, but hides the
+/// store's warnings and makes reads more expensive. If the store needs polling, callers are also
+/// left waiting for notifications that never come. To catch this, put
+/// `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
 ///
 /// # Errors
 /// Methods fail with the general errors listed under `Session`. If the session has ended in the
@@ -181,6 +181,18 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads a page for [`scan_registers`](crate::backend::scan_registers).
     fn register_keys(&self, kind: KeyKind, page: KeyPage) -> impl Request<Vec<Vec<u8>>>;
+
+    /// Follows the registers under a prefix. By default, this [polls](poll_registers) them through
+    /// `session`, which is the session that uses this store.
+    fn follow_registers(
+        &self,
+        session: &dyn Session,
+        kind: KeyKind,
+        prefix: &str,
+        report: ReportRegisters<'_>,
+    ) -> impl Request<()> {
+        poll_registers(session, kind, prefix, report)
+    }
 
     /// Loads the version of a register for a replica.
     fn load_register(&self, register: &KeyPath) -> impl Request<RegisterState>;

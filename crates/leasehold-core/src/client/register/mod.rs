@@ -5,6 +5,8 @@
 
 pub(crate) mod create;
 mod delete;
+pub(crate) mod follower;
+pub(crate) mod mirror;
 pub(crate) mod record;
 mod refusal;
 mod requests;

@@ -12,7 +12,8 @@
 //! * An applied write is never reported as failed. A lost reply makes the outcome indeterminate.
 //! * A conditional write that reaches the service twice is applied once and reported as applied.
 //! * `changed` and `watch` deliver the newest value across network partitions, restarts and lost
-//!   sessions.
+//!   sessions. So does a watch on a prefix.
+//! * A prefix is matched as plain text, and a corrupt register doesn't hide the others.
 //! * Invalid names and values cause typed errors and write nothing. Foreign data causes `Corrupt`.
 //! * An update that is cancelled at any poll is applied at most once.
 //! * A counter applies each increment exactly once, or at most once if the outcome is
@@ -22,6 +23,7 @@
 mod counter;
 mod guarded_writes;
 mod late_writes;
+mod prefixes;
 mod repeated_writes;
 mod watching;
 mod writing;
@@ -41,6 +43,9 @@ table! {
     writing::a_write_with_a_lost_reply_is_indeterminate
     repeated_writes::a_repeated_write_counts_once
     watching::watch_survives_disconnects_restarts_and_session_expiry
+    prefixes::a_prefix_is_matched_as_plain_text
+    prefixes::a_corrupt_register_is_unreadable_and_a_placeholder_is_absent
+    prefixes::a_prefix_watch_survives_disconnects_restarts_and_session_expiry
     writing::invalid_names_and_oversized_values_are_rejected
     writing::foreign_data_is_reported_as_corrupt
     writing::a_dropped_update_is_applied_at_most_once

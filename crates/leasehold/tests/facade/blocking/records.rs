@@ -6,8 +6,9 @@ use std::thread;
 use leasehold::ErrorKind;
 use leasehold::admin::Stored;
 use leasehold::memory::MemoryService;
+use leasehold::register::RegisterEvent;
 
-use super::{SHORT_TIMEOUT, expire, open};
+use super::{SHORT_TIMEOUT, TIMEOUT, expire, open};
 
 #[test]
 fn registers_and_counters_work_across_threads() {
@@ -134,4 +135,24 @@ fn once_runs_the_work_on_only_one_thread() {
     assert!(once.occurrence("today").delete().unwrap());
     let done = once.occurrence("today").run(|_| std::io::Result::Ok(())).unwrap().unwrap();
     assert!(done.ran_here() && done.result().is_empty());
+}
+
+#[test]
+fn a_prefix_is_followed_until_the_shutdown() {
+    let service = MemoryService::new();
+    let coordinator = open(&service);
+    let mut changes = coordinator.registers("a/").watch().unwrap();
+    assert!(changes.next().unwrap().is_empty());
+    assert!(changes.next_for(SHORT_TIMEOUT).unwrap().is_none());
+
+    let version = open(&service).register("a/1").write("value").unwrap();
+
+    let events = changes.next_for(TIMEOUT).unwrap().expect("in time");
+    assert!(matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.version == version), "{events:?}");
+    assert!(changes.current().keys().eq(["a/1"]));
+
+    coordinator.shutdown(TIMEOUT).unwrap();
+    let error = changes.next_for(TIMEOUT).unwrap_err();
+    assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("a/")));
+    assert!(changes.next().is_none());
 }

@@ -5,6 +5,7 @@ mod deletions;
 mod late_writes;
 mod lost_replies;
 mod once;
+mod prefixes;
 mod repeated_writes;
 mod timeouts;
 mod waiters;

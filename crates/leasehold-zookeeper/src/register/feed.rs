@@ -1,0 +1,270 @@
+//! Follows the registers under a prefix.
+//!
+//! # Implementation
+//!
+//! 1. We add a [`DirectoryWatch`], list the directory and read the registers. An event only marks
+//!    its register as *dirty*, and the dirty registers are read together. One read follows another
+//!    on a single client, so no register goes back in time.
+//! 2. A regular *check* compares the names if the directory's `pzxid` has moved. Nothing sums up
+//!    the children's versions, so it only compares a [slice](CHECK_BUDGET) of those, in rotation.
+//! 3. The server sends an event before any reply that shows the change. If a check finds a
+//!    difference in a register that isn't dirty afterwards, we have therefore missed its event.
+//! 4. After a missed event or a disconnection, we return, and the engine starts over.
+//! 5. Only reads are sent, and dropping the future removes the watch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use futures::FutureExt;
+use futures::future::join_all;
+use leasehold_core::backend::{
+    BackendError, KeyKind, KeyPath, Namespace, RegisterRead, RegisterReport, ReportRegisters, Session,
+    check_interval, poll_registers, read_registers,
+};
+use tokio::time::{Instant, sleep_until};
+use zookeeper_client::{Error, Stat};
+
+use super::directory_watch::DirectoryWatch;
+use super::layout::{RegisterNode, kind_directory};
+use crate::connection::polled_nodes::MAX_VALUE_BYTES;
+use crate::connection::{Connection, Request};
+use crate::queue::listing::as_unsigned;
+
+const WHAT: &str = "watching registers";
+
+/// The number of small registers that a check compares, which share a request.
+const CHECK_BUDGET: usize = 256;
+
+/// How many small registers a large one counts as. It needs its own request to leave out the value.
+const LARGE_COST: usize = 16;
+
+/// The registers of one kind whose last segment starts with a prefix.
+pub(crate) struct FollowedNames<'a> {
+    namespace: &'a Namespace,
+    kind: KeyKind,
+    directory: String,
+    prefix: &'a str,
+}
+
+impl<'a> FollowedNames<'a> {
+    pub(crate) fn new(namespace: &'a Namespace, kind: KeyKind, prefix: &'a str) -> Self {
+        Self { namespace, kind, directory: kind_directory(namespace.as_str(), kind.segment()), prefix }
+    }
+
+    pub(crate) async fn follow(
+        self,
+        session: &dyn Session,
+        connection: &Connection,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        let Some(watch) = DirectoryWatch::open(connection, &self.directory).await? else {
+            return poll_registers(session, self.kind, self.prefix, report).await;
+        };
+
+        let listing = {
+            let request = connection.request(WHAT)?;
+            request.run(request.current(self.list(&request))).await?
+        };
+        let mut feed = Feed {
+            names: self,
+            session,
+            connection,
+            watch,
+            known: BTreeMap::new(),
+            dirty: listing.registers,
+            listed_zxid: listing.zxid,
+            last_checked: None,
+        };
+        feed.run(report).await
+    }
+
+    /// Returns `None` for a marker, a foreign node or a register outside the prefix.
+    fn register_named(&self, child: &str) -> Option<KeyPath> {
+        if !child.starts_with(self.prefix) {
+            return None;
+        }
+        KeyPath::from_listing(self.namespace, self.kind, child)
+    }
+
+    fn register_at(&self, node: &str) -> Option<KeyPath> {
+        self.register_named(node.strip_prefix(&self.directory)?.strip_prefix('/')?)
+    }
+
+    async fn list(&self, request: &Request<'_>) -> Result<Listing, BackendError> {
+        match request.reply(request.client().get_children(&self.directory)).await {
+            Ok((children, stat)) => {
+                let registers = children.iter().filter_map(|child| self.register_named(child)).collect();
+                Ok(Listing { registers, zxid: stat.pzxid })
+            }
+            Err(Error::NoNode) => Ok(Listing { registers: BTreeSet::new(), zxid: 0 }),
+            Err(error) => Err(request.read_error(error)),
+        }
+    }
+}
+
+struct Listing {
+    registers: BTreeSet<KeyPath>,
+    /// The directory's `pzxid`, or 0 if it doesn't exist.
+    zxid: i64,
+}
+
+/// What the last read of an existing register returned.
+#[derive(Clone, Copy)]
+enum Known {
+    Small { version: u64 },
+    Large { version: u64 },
+    Denied,
+}
+
+impl Known {
+    /// Returns `None` if the register doesn't exist.
+    fn of((_, read): &RegisterRead) -> Option<Self> {
+        match read {
+            Ok(None) => None,
+            Ok(Some(content)) if content.value.len() > MAX_VALUE_BYTES => {
+                Some(Self::Large { version: content.version })
+            }
+            Ok(Some(content)) => Some(Self::Small { version: content.version }),
+            Err(_) => Some(Self::Denied),
+        }
+    }
+
+    fn is_large(self) -> bool {
+        matches!(self, Self::Large { .. })
+    }
+
+    fn matches(self, stat: Result<Stat, Error>) -> Result<bool, Error> {
+        match (self, stat) {
+            (Self::Small { version } | Self::Large { version }, Ok(stat)) => {
+                Ok(version == as_unsigned(stat.mzxid))
+            }
+            (Self::Denied, Err(Error::NoAuth)) => Ok(true),
+            (_, Ok(_) | Err(Error::NoAuth | Error::NoNode)) => Ok(false),
+            (_, Err(error)) => Err(error),
+        }
+    }
+}
+
+struct Feed<'a> {
+    names: FollowedNames<'a>,
+    session: &'a dyn Session,
+    connection: &'a Connection,
+    watch: DirectoryWatch,
+    known: BTreeMap<KeyPath, Known>,
+    dirty: BTreeSet<KeyPath>,
+    listed_zxid: i64,
+    /// Where the last check's slice ended, unless it reached the end.
+    last_checked: Option<KeyPath>,
+}
+
+impl Feed<'_> {
+    async fn run(&mut self, report: ReportRegisters<'_>) -> Result<(), BackendError> {
+        report(RegisterReport::All(self.read_dirty().await?));
+
+        let interval = check_interval(self.session.ttl(), 0);
+        let mut due = Instant::now() + interval;
+        loop {
+            let mut differing = Vec::new();
+            tokio::select! {
+                biased;
+                () = sleep_until(due) => {
+                    differing = self.check().await?;
+                    due = Instant::now() + interval;
+                }
+                event = self.watch.next() => {
+                    let Some(node) = event else { return Ok(()) };
+                    self.dirty.extend(self.names.register_at(&node));
+                }
+            }
+
+            while let Some(event) = self.watch.next().now_or_never() {
+                let Some(node) = event else { return Ok(()) };
+                self.dirty.extend(self.names.register_at(&node));
+            }
+            if differing.iter().any(|register| !self.dirty.contains(register)) {
+                return Ok(());
+            }
+
+            if !self.dirty.is_empty() {
+                report(RegisterReport::Partial(self.read_dirty().await?));
+            }
+        }
+    }
+
+    async fn read_dirty(&mut self) -> Result<Vec<RegisterRead>, BackendError> {
+        let reads = read_registers(self.session, mem::take(&mut self.dirty)).await?;
+        for read in &reads {
+            let (register, _) = read;
+            match Known::of(read) {
+                Some(known) => self.known.insert(register.clone(), known),
+                None => self.known.remove(register),
+            };
+        }
+        Ok(reads)
+    }
+
+    /// Returns some of the registers that differ from what we last read.
+    async fn check(&mut self) -> Result<Vec<KeyPath>, BackendError> {
+        let connection = self.connection;
+        let request = connection.request(WHAT)?;
+        let check = async {
+            let names = self.check_names(&request).await?;
+            let versions = self.check_versions(&request).await?;
+            Ok([names, versions].concat())
+        };
+        request.run(check).await
+    }
+
+    async fn check_names(&mut self, request: &Request<'_>) -> Result<Vec<KeyPath>, BackendError> {
+        let stat = request.read(request.client().check_stat(&self.names.directory)).await?;
+        if stat.map_or(0, |stat| stat.pzxid) == self.listed_zxid {
+            return Ok(Vec::new());
+        }
+
+        let Listing { registers, zxid } = self.names.list(request).await?;
+        self.listed_zxid = zxid;
+
+        let deleted = self.known.keys().filter(|register| !registers.contains(*register));
+        let created = registers.iter().filter(|register| !self.known.contains_key(*register));
+        Ok(deleted.chain(created).cloned().collect())
+    }
+
+    async fn check_versions(&mut self, request: &Request<'_>) -> Result<Vec<KeyPath>, BackendError> {
+        let (large, small): (Vec<_>, Vec<_>) =
+            self.next_slice().into_iter().partition(|(_, known)| known.is_large());
+        let node_of = |(register, _): &(KeyPath, Known)| RegisterNode::of(register).path;
+
+        let small_nodes: Vec<_> = small.iter().map(node_of).collect();
+        let mut stats = request.read_stats(&small_nodes).await?;
+        let large_reads = large.iter().map(|known| request.client().check_stat(&node_of(known)));
+        let large_stats = request.reply(join_all(large_reads)).await;
+        stats.extend(large_stats.into_iter().map(|stat| stat?.ok_or(Error::NoNode)));
+
+        let mut differing = Vec::new();
+        for ((register, known), stat) in small.into_iter().chain(large).zip(stats) {
+            let is_unchanged = known.matches(stat).map_err(|error| request.read_error(error))?;
+            if !is_unchanged {
+                differing.push(register);
+            }
+        }
+        Ok(differing)
+    }
+
+    /// Moves on to the registers whose versions the next check compares.
+    fn next_slice(&mut self) -> Vec<(KeyPath, Known)> {
+        let start = self.last_checked.take().map_or(Unbounded, Excluded);
+
+        let mut slice: Vec<(KeyPath, Known)> = Vec::new();
+        let mut cost = 0;
+        for (register, known) in self.known.range((start, Unbounded)) {
+            if cost >= CHECK_BUDGET {
+                self.last_checked = slice.last().map(|(last, _)| last.clone());
+                break;
+            }
+            cost += if known.is_large() { LARGE_COST } else { 1 };
+            slice.push((register.clone(), *known));
+        }
+        slice
+    }
+}
