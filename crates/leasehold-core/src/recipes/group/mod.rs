@@ -9,6 +9,7 @@
 //! 3. The service alone decides who is a member, since an entry belongs to a session and expires
 //!    with it. Watchers may disagree while their watches lag behind, but they eventually converge.
 
+mod decoded_entries;
 mod member;
 mod persistent;
 mod streams;
@@ -29,6 +30,7 @@ use crate::recipes::into_value::IntoValue;
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
+pub(crate) use decoded_entries::DecodedEntries;
 pub(crate) use member::MEMBER_MODE;
 pub use member::{Member, MemberId};
 pub use persistent::PersistentMembership;
@@ -144,7 +146,9 @@ impl Group {
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let path = self.key.path("members")?;
         let entries = self.key.entries("members", path).await?;
-        Ok(member::members(&entries, self.key.coordinator().engine().epoch))
+
+        let epoch = self.key.coordinator().engine().epoch;
+        Ok(entries.iter().filter_map(|entry| Member::decode(entry, epoch)).collect())
     }
 
     /// Returns a stream that yields the current member list, followed by a new list after each

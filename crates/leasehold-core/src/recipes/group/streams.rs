@@ -17,7 +17,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::stream::{Stream, StreamExt};
 
-use super::member::{Member, members};
+use super::decoded_entries::DecodedEntries;
+use super::member::Member;
 use crate::client::key_handle::KeyHandle;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::error::Error;
@@ -31,6 +32,7 @@ pub struct MemberStream {
     states: QueueStates,
     /// Identifies the group and keeps the session alive.
     key: KeyHandle,
+    members: DecodedEntries<Member>,
     /// The last delivered item.
     last: Option<Vec<Member>>,
 }
@@ -39,7 +41,7 @@ impl MemberStream {
     pub(super) fn new(key: KeyHandle, operation: &'static str) -> Result<Self, Error> {
         let path = key.path(operation)?;
         let states = key.coordinator().watch_queue(path, WatchScope::All);
-        Ok(Self { states, key, last: None })
+        Ok(Self { states, key, members: DecodedEntries::new(), last: None })
     }
 
     /// Returns the name that the group was created with.
@@ -61,9 +63,11 @@ impl Stream for MemberStream {
     type Item = Vec<Member>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<Member>>> {
+        let epoch = self.key.coordinator().engine().epoch;
         loop {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
-            let state = members(&entries, self.key.coordinator().engine().epoch);
+            let members = self.members.update(entries, |entry| Member::decode(entry, epoch));
+            let state: Vec<_> = members.cloned().collect();
 
             // The queue can change without affecting the member list.
             if self.last.as_ref() != Some(&state) {
@@ -178,7 +182,7 @@ mod tests {
             let attempt = attempts[index];
             let order = index as u64;
             let entry = Entry { attempt, order, mode: Mode::Shared, value, version: order };
-            super::super::member::members(&[entry], 0).remove(0)
+            Member::decode(&entry, 0).unwrap()
         };
         let [a, b, c, d] = [0, 1, 2, 3].map(|index| member(index, "a"));
         let changed = member(1, "b");
