@@ -152,7 +152,7 @@ pub mod group {
     pub use crate::recipes::group::{
         Group, GroupEvent, GroupEventStream, Member, MemberId, MemberStream, Membership, PersistentMembership,
     };
-    pub use crate::recipes::partition::{OwnedItem, Partition};
+    pub use crate::recipes::partition::{Assignment, AssignmentStream, OwnedItem, Partition};
 }
 
 /// Locks shared with Curator, kazoo and the etcd Go client. See [`Coordinator::at`].

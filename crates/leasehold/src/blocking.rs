@@ -121,7 +121,7 @@ pub use coordinator::{Coordinator, connect, connect_lazy};
 pub use counter::Counter;
 pub use double_barrier::{DoubleBarrier, DoubleBarrierGuard};
 pub use election::{Election, LeaderStream, Leadership};
-pub use group::{Group, GroupEventStream, MemberStream, Membership, PersistentMembership};
+pub use group::{AssignmentStream, Group, GroupEventStream, MemberStream, Membership, PersistentMembership};
 pub use latch::CountDownLatch;
 pub use multi_lock::{CompositeGuard, MultiLock};
 pub use mutex::{Mutex, MutexGuard};

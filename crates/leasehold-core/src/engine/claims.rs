@@ -62,7 +62,7 @@ impl fmt::Display for MemberState {
 /// The hash of an item: six letters or digits, in the low bytes of a number.
 ///
 /// Items with the same key move together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ItemKey(u64);
 
 impl ItemKey {

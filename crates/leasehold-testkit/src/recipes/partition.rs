@@ -12,6 +12,7 @@
 //! * A lost session drops the work, which restarts with a higher fencing token.
 //! * Rebalancing doesn't restart the tasks of items that stay where they are.
 //! * Members that only joined the group get no items.
+//! * Any client can look up the member that has an item.
 //! * Shutting down the coordinator or dropping the run leaves no entries.
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use leasehold_core::admin::{MemberState, Recipe};
 use leasehold_core::backend::{KeyKind, UpdateEntry};
-use leasehold_core::group::{OwnedItem, Partition};
+use leasehold_core::group::{Assignment, OwnedItem, Partition};
 use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -28,7 +29,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::table;
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn, wait_until};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, next_matching, soon, spawn, wait_until};
 
 table! {
     every_item_has_one_owner [63]
@@ -41,6 +42,7 @@ table! {
     lost_items_are_acquired_again
     a_non_worker_joining_the_group_does_not_restart_work
     non_worker_members_are_not_assigned_items
+    the_assignment_leads_to_the_owner_of_each_item
     shutdown_stops_the_member_and_reassigns_its_items
 }
 
@@ -466,6 +468,37 @@ async fn non_worker_members_are_not_assigned_items(fixture: Fixture) {
     a.stop().await.expect("stopped");
     drop(plain);
     fixture.wait_until_empty().await;
+}
+
+async fn the_assignment_leads_to_the_owner_of_each_item(fixture: Fixture) {
+    const ITEMS: usize = 10;
+    let coordinator = fixture.coordinator().await;
+    let router = fixture.coordinator().await.group("one");
+    let _plain = router.join("plain").await.expect("joined");
+    let tracker = OwnershipTracker::default();
+    let mut assignments = router.watch_assignment().expect("a valid name");
+    let is_right = |assignment: &Assignment| {
+        let owners = tracker.current_owners();
+        items(ITEMS + 1).iter().all(|item| {
+            let routed = assignment.member_for(item).map(|member| &member.value()[..]);
+            routed == owners.get(item).map(|owner| owner.as_bytes())
+        })
+    };
+    next_matching(&mut assignments, "no item has a member", is_right).await;
+
+    let a = run(&coordinator, "a", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
+    next_matching(&mut assignments, "all items lead to the only worker", is_right).await;
+
+    let b = run(&coordinator, "b", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a", "b"]).await;
+    let watched = next_matching(&mut assignments, "half of the items have moved", is_right).await;
+    let read = router.assignment().await.expect("read");
+    assert!(is_right(&read), "{read:?} instead of {watched:?}");
+
+    a.stop().await.expect("stopped");
+    b.stop().await.expect("stopped");
+    next_matching(&mut assignments, "the items have no member again", is_right).await;
 }
 
 async fn shutdown_stops_the_member_and_reassigns_its_items(fixture: Fixture) {

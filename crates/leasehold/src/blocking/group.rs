@@ -1,6 +1,6 @@
 //! The blocking group.
 
-use leasehold_core::group::{GroupEvent, Member, MemberId};
+use leasehold_core::group::{Assignment, GroupEvent, Member, MemberId};
 use leasehold_core::{Error, Held, IntoValue};
 
 use super::macros;
@@ -39,6 +39,12 @@ macros::stream! {
 macros::stream! {
     /// An iterator over the events of a group; see [`Group::events`].
     GroupEventStream in group of GroupEvent
+}
+
+macros::stream! {
+    /// An iterator that yields a partition's assignment after each change; see
+    /// [`Group::watch_assignment`].
+    AssignmentStream in group of Assignment
 }
 
 impl Group {
@@ -80,6 +86,21 @@ impl Group {
     /// Same as the async method.
     pub fn events(&self) -> Result<GroupEventStream, Error> {
         self.inner.events().map(From::from)
+    }
+
+    macros::method! {
+        /// Reads which member has each item of the group's partition.
+        assignment() => Assignment
+    }
+
+    /// Returns an iterator that yields the current assignment, then a new one after each change;
+    /// see [`Group::watch_assignment`](crate::group::Group::watch_assignment). This call doesn't
+    /// block, but iterating does.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    pub fn watch_assignment(&self) -> Result<AssignmentStream, Error> {
+        self.inner.watch_assignment().map(From::from)
     }
 }
 

@@ -116,6 +116,8 @@ fn guards_and_streams_are_send_sync_and_static() {
     assert_send_sync::<PersistentMembership>();
     assert_send_sync::<LeaderStream>();
     assert_send_sync::<MemberStream>();
+    assert_send_sync::<leasehold::group::Assignment>();
+    assert_send_sync::<leasehold::group::AssignmentStream>();
     assert_send_sync::<leasehold::register::Registers>();
     assert_send_sync::<leasehold::register::RegisterMapStream>();
     assert_send_sync::<QueueStream>();
@@ -159,6 +161,7 @@ fn blocking_types_have_the_same_trait_bounds_as_async_types() {
     assert_send_sync::<blocking::PersistentMembership>();
     assert_send_sync::<blocking::LeaderStream>();
     assert_send_sync::<blocking::MemberStream>();
+    assert_send_sync::<blocking::AssignmentStream>();
     assert_send_sync::<blocking::RegisterMapStream>();
     assert_send_sync::<blocking::GroupEventStream>();
 }

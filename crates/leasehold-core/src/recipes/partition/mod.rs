@@ -18,6 +18,7 @@
 //!    expire with the same session, and an unclaimed item becomes open to every member.
 //! 5. **Cancellation.** Dropping the future aborts the member's task.
 
+mod assignment;
 mod capacity;
 mod claimant;
 mod health;
@@ -42,6 +43,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
+pub use self::assignment::{Assignment, AssignmentStream};
 use self::claimant::RunState;
 use self::health::Health;
 use self::item_list::ItemList;
@@ -161,6 +163,8 @@ impl Group {
 
 impl Partition {
     /// Sets the value that this member publishes to the group while it runs the partition.
+    ///
+    /// Publish your address here so that others can find an item's member in the [`Assignment`].
     #[must_use]
     pub fn value(mut self, value: impl IntoValue) -> Self {
         self.value = value.into_value();

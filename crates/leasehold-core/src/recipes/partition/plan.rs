@@ -57,7 +57,7 @@ pub(super) struct Plan {
 }
 
 /// The listed items, grouped by the member that wins them. Each list is sorted.
-struct Assignment {
+struct Division {
     shares: Vec<Vec<ItemKey>>,
     unclaimed: Vec<ItemKey>,
 }
@@ -71,15 +71,24 @@ enum Preference {
     Distrusted,
 }
 
+/// Returns every claim with the index of its member, ordered so that an item's last claim wins.
+/// `members` are in join order.
+pub(super) fn claims_by_precedence(members: &[&Claims]) -> impl Iterator<Item = (ItemKey, usize)> {
+    let mut by_stamp: Vec<_> = members.iter().enumerate().collect();
+    by_stamp.sort_by_key(|(_, claims)| claims.stamp);
+
+    by_stamp.into_iter().flat_map(|(member, claims)| claims.keys.iter().map(move |key| (*key, member)))
+}
+
 impl Fleet<'_> {
     /// Computes the plan. `open_for` returns how long an item has been unclaimed or offered.
     pub(super) fn plan(&self, open_for: impl Fn(ItemKey) -> Duration) -> Plan {
-        let assignment = self.assign();
-        let offered = self.acceptable_offers(&assignment);
-        let kept = assignment.shares[self.own].clone();
+        let division = self.assign();
+        let offered = self.acceptable_offers(&division);
+        let kept = division.shares[self.own].clone();
 
-        let paired = self.paired_items(&assignment);
-        let adopted = self.adopted_items(assignment.unclaimed.iter().chain(&offered), open_for);
+        let paired = self.paired_items(&division);
+        let adopted = self.adopted_items(division.unclaimed.iter().chain(&offered), open_for);
 
         let mut keys: BTreeSet<_> = kept.iter().copied().collect();
         for key in paired.into_iter().chain(adopted) {
@@ -96,7 +105,7 @@ impl Fleet<'_> {
         if claims.state == MemberState::Healthy && claims.keys.len() >= self.conditions.capacity {
             claims.state = MemberState::Full;
         }
-        Plan { kept, claims, unclaimed: assignment.unclaimed, offered }
+        Plan { kept, claims, unclaimed: division.unclaimed, offered }
     }
 
     fn indices(&self) -> impl Iterator<Item = usize> {
@@ -120,28 +129,22 @@ impl Fleet<'_> {
         self.indices().all(|member| !self.members[member].state.can_work() || self.is_distrusted(member))
     }
 
-    fn assign(&self) -> Assignment {
-        let mut by_stamp: Vec<_> = self.indices().collect();
-        by_stamp.sort_by_key(|member| self.members[*member].stamp);
-
-        let mut winners = vec![None; self.listed.len()];
-        for member in by_stamp {
-            for key in &self.members[member].keys {
-                if let Ok(position) = self.listed.binary_search(key) {
-                    winners[position] = Some(member);
-                }
+    fn assign(&self) -> Division {
+        let mut by_position = vec![None; self.listed.len()];
+        for (key, member) in claims_by_precedence(&self.members) {
+            if let Ok(position) = self.listed.binary_search(&key) {
+                by_position[position] = Some(member);
             }
         }
 
-        let mut assignment =
-            Assignment { shares: vec![Vec::new(); self.members.len()], unclaimed: Vec::new() };
-        for (key, winner) in self.listed.iter().zip(winners) {
+        let mut division = Division { shares: vec![Vec::new(); self.members.len()], unclaimed: Vec::new() };
+        for (key, winner) in self.listed.iter().zip(by_position) {
             match winner {
-                Some(member) => assignment.shares[member].push(*key),
-                None => assignment.unclaimed.push(*key),
+                Some(member) => division.shares[member].push(*key),
+                None => division.unclaimed.push(*key),
             }
         }
-        assignment
+        division
     }
 
     /// Returns the maximum quota for a member that has `share` items.
@@ -164,9 +167,9 @@ impl Fleet<'_> {
     }
 
     /// Deals the items out like cards, skipping members that have reached their limit.
-    fn quotas(&self, assignment: &Assignment) -> Vec<usize> {
+    fn quotas(&self, division: &Division) -> Vec<usize> {
         let limits: Vec<_> =
-            self.indices().map(|member| self.limit(member, assignment.shares[member].len())).collect();
+            self.indices().map(|member| self.limit(member, division.shares[member].len())).collect();
 
         let mut takers: Vec<_> = self.indices().collect();
         takers.sort_by_key(|member| match self.members[*member].state {
@@ -190,23 +193,23 @@ impl Fleet<'_> {
     }
 
     /// Returns the items that are paired with this member's vacancies.
-    fn paired_items(&self, assignment: &Assignment) -> Vec<ItemKey> {
-        let quotas = self.quotas(assignment);
-        if assignment.shares[self.own].len() >= quotas[self.own] {
+    fn paired_items(&self, division: &Division) -> Vec<ItemKey> {
+        let quotas = self.quotas(division);
+        if division.shares[self.own].len() >= quotas[self.own] {
             return Vec::new();
         }
 
-        let mut items = assignment.unclaimed.clone();
+        let mut items = division.unclaimed.clone();
         if !self.is_settling(self.own) {
             for member in self.indices() {
-                items.extend(self.surplus(member, &assignment.shares[member], quotas[member]));
+                items.extend(self.surplus(member, &division.shares[member], quotas[member]));
             }
         }
 
         // The smallest shares come first, so a newcomer gets the unclaimed items.
         let mut vacancies = Vec::new();
         for member in self.indices() {
-            let levels = assignment.shares[member].len()..quotas[member];
+            let levels = division.shares[member].len()..quotas[member];
             vacancies.extend(levels.map(|level| (level, member)));
         }
         vacancies.sort_unstable();
@@ -227,13 +230,13 @@ impl Fleet<'_> {
         surplus.split_off(quota)
     }
 
-    fn acceptable_offers(&self, assignment: &Assignment) -> Vec<ItemKey> {
+    fn acceptable_offers(&self, division: &Division) -> Vec<ItemKey> {
         if !self.conditions.accepts_offers || self.is_settling(self.own) {
             return Vec::new();
         }
 
         let offering = self.indices().filter(|member| self.members[*member].state == MemberState::Offering);
-        offering.flat_map(|member| &assignment.shares[member]).copied().collect()
+        offering.flat_map(|member| &division.shares[member]).copied().collect()
     }
 
     /// Returns the `open` items that this member is now allowed to adopt.

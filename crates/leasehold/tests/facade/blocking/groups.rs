@@ -170,3 +170,19 @@ fn items_are_divided_among_threads() {
     runs.into_iter().for_each(|run| run.join().unwrap().unwrap());
     wait_until_empty(&service);
 }
+
+#[test]
+fn a_thread_can_route_to_the_members_of_a_partition() {
+    let service = MemoryService::new();
+    let group = open(&service).group("one");
+    let mut assignments = group.watch_assignment().unwrap();
+    assert_eq!(assignments.next().unwrap().member_for("a"), None);
+
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let partition = group.as_async().partition(["a"]).unwrap().value("address");
+    runtime.spawn(async move { partition.run(pending::<()>(), |_| pending()).await });
+
+    let assignment = assignments.next_for(TIMEOUT).unwrap().expect("in time");
+    assert_eq!(assignment.member_for("a").unwrap().value(), "address");
+    assert_eq!(group.assignment().unwrap(), assignment);
+}

@@ -189,3 +189,14 @@ fn number_of_members_eligible_for_an_unclaimed_item_doubles_each_second() {
         assert_eq!(adopted.count(), expected, "after {seconds} s");
     }
 }
+
+#[test]
+fn the_highest_stamp_wins_an_item_and_a_tie_goes_to_the_later_member() {
+    let claims =
+        |stamp, items: &[usize]| Claims { stamp, keys: keys(items.iter().copied()), ..healthy(0).claims };
+    let members = [claims(2, &[0, 1]), claims(1, &[0, 2]), claims(2, &[1])];
+
+    let winners: std::collections::HashMap<_, _> = claims_by_precedence(&members.each_ref()).collect();
+
+    assert_eq!(["0", "1", "2"].map(|item| winners[&ItemKey::of(item)]), [0, 2, 1]);
+}
