@@ -1,4 +1,4 @@
-//! Live configuration: every process watches a register that lists a partition's items.
+//! Live configuration: every process watches the registers that define a partition's items.
 //! Needs `--features serde`.
 
 mod tenants;

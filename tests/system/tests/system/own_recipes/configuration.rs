@@ -78,7 +78,7 @@ async fn two_processes_work_on_exactly_the_stored_tenants(service: Service) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_config_fails_startup_but_keeps_existing_tenants_running() {
+async fn invalid_settings_keep_their_tenant_running_and_do_not_affect_the_others() {
     let (_service, coordinator) = MemoryService::for_test().await;
     let owned = Owned::default();
     owned.serve(&coordinator);
@@ -87,26 +87,16 @@ async fn invalid_config_fails_startup_but_keeps_existing_tenants_running() {
 
     let refusal = tenants::set(&coordinator, "\n", Some(Settings { batch_size: 1 })).await.unwrap_err();
     assert_eq!(refusal.kind(), ErrorKind::InvalidName);
-    for invalid in ["{", r#"{"\n":{"batch_size":1}}"#] {
-        coordinator.register("tenants").write(invalid).await.unwrap();
-        sleep(MINUTE).await;
-        owned.until_equal(&[("a", 1)]).await;
-        assert!(owned.serve(&coordinator).await.unwrap().is_err());
-    }
 
-    coordinator.register("tenants").write(r#"{"b":{"batch_size":2}}"#).await.unwrap();
-    owned.until_equal(&[("b", 2)]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn updating_a_tenant_preserves_unknown_fields_of_other_tenants() {
-    let (_service, coordinator) = MemoryService::for_test().await;
-    let register = coordinator.register("tenants");
-    register.write(r#"{"a":{"batch_size":1,"paused":true},"b":"invalid"}"#).await.unwrap();
-
+    coordinator.register("tenants/a").write("{").await.unwrap();
     set(&coordinator, "b", Some(2)).await;
-    let stored = register.read().await.unwrap().unwrap();
-    assert_eq!(stored.value, r#"{"a":{"batch_size":1,"paused":true},"b":{"batch_size":2}}"#);
+    // This process has never seen valid settings for the first tenant.
+    owned.serve(&coordinator);
+    sleep(MINUTE).await;
+    owned.until_equal(&[("a", 1), ("b", 2)]).await;
+
+    set(&coordinator, "a", Some(3)).await;
+    owned.until_equal(&[("a", 3), ("b", 2)]).await;
 }
 
 #[tokio::test(start_paused = true)]
