@@ -21,6 +21,7 @@ pub mod locking {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]
 }
+#[cfg(any(feature = "zookeeper", not(doctest)))] // an example needs the feature
 pub mod fencing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("fencing.md")]
