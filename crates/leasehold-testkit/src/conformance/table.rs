@@ -199,7 +199,7 @@ mod tests {
         // reconciliation suite exercises `reload_register`, but the engine then wakes the waiters
         // itself, hiding a stale cache.
         let all: Vec<String> =
-            [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=12), ("Queue", 1..=10)]
+            [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=13), ("Queue", 1..=10)]
                 .into_iter()
                 .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
                 .collect();
