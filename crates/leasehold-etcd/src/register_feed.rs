@@ -31,7 +31,7 @@ use crate::error::corrupt;
 use crate::queue::keys::Keyspace;
 use crate::register;
 
-const WHAT: &str = "watching registers";
+const WHAT: &str = "reading registers";
 
 /// The registers of one kind whose last segment starts with a prefix.
 pub(crate) struct FollowedRange<'a> {
@@ -53,6 +53,12 @@ impl<'a> FollowedRange<'a> {
         let directory = keyspace.prefix(kind);
         let keys = PrefixRange::new(&format!("{directory}{prefix}"));
         Self { connection, keyspace, kind, directory, keys }
+    }
+
+    pub(crate) async fn report_once(self, report: ReportRegisters<'_>) -> Result<(), BackendError> {
+        let listing = listing::list_large(self.connection, WHAT, &self.keys).await?;
+        report(RegisterReport::All(listing.kvs.into_iter().filter_map(|kv| self.read(&kv)).collect()));
+        Ok(())
     }
 
     pub(crate) async fn follow(
@@ -102,6 +108,11 @@ impl<'a> FollowedRange<'a> {
         let segment = kv.key_str().ok()?.strip_prefix(&self.directory)?;
         KeyPath::from_listing(&self.keyspace.namespace, self.kind, segment)
     }
+
+    /// Returns what to report for a key that exists.
+    fn read(&self, kv: &KeyValue) -> Option<RegisterRead> {
+        Some((self.register_at(kv)?, register::content(WHAT, std::slice::from_ref(kv))))
+    }
 }
 
 /// What we know of a key's last write.
@@ -127,7 +138,7 @@ impl Feed<'_, '_> {
 
         let mut registers = Vec::with_capacity(listing.kvs.len());
         for kv in listing.kvs {
-            let register = self.put(&kv)?;
+            let register = self.put(&kv);
             registers.extend(register);
         }
         (self.report)(RegisterReport::All(registers));
@@ -203,7 +214,7 @@ impl Feed<'_, '_> {
             }
 
             let change = match event.event_type() {
-                EventType::Put => self.put(kv)?,
+                EventType::Put => self.put(kv),
                 EventType::Delete => self.remove(kv),
             };
             changes.extend(change);
@@ -216,13 +227,10 @@ impl Feed<'_, '_> {
     }
 
     /// Records a write, and returns what to report.
-    fn put(&mut self, kv: &KeyValue) -> Result<Option<RegisterRead>, BackendError> {
+    fn put(&mut self, kv: &KeyValue) -> Option<RegisterRead> {
         let known = Known { revision: kv.mod_revision(), value_bytes: kv.value().len() };
         self.known.insert(kv.key().into(), known);
-
-        let Some(register) = self.range.register_at(kv) else { return Ok(None) };
-        let content = register::content(WHAT, std::slice::from_ref(kv))?;
-        Ok(Some((register, Ok(content))))
+        self.range.read(kv)
     }
 
     /// Records a deletion, and returns what to report.

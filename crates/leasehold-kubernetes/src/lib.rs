@@ -18,7 +18,7 @@
 //! - Writing a register takes one to three requests, or five for a guarded write.
 //! - One list request reads up to 128 queues or `Once` records. Any other register takes a request
 //!   of its own, which always returns the value, because the value is part of the Lease's metadata.
-//! - Watching the registers under a prefix lists all registers twice per TTL, with one request per
+//! - Watching the registers under a prefix lists all registers twice per TTL, in pages of up to
 //!   500. In between, each change takes one request, and a read-only connection sees no changes.
 //! - A session is renewed three times per TTL. Each renewal takes one request, plus a list request
 //!   and a few reads if the session has locks.

@@ -23,9 +23,9 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
-    Finding, Fingerprint, GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry,
-    OwnEntry, RegisterWrite, RegisterWriteOutcome, ReportRegisters, Session, SessionOptions, UpdateEntry,
-    VersionedValue,
+    Finding, Fingerprint, Followed, GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode,
+    NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, ReportRegisters, Session, SessionOptions,
+    UpdateEntry, VersionedValue,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -174,11 +174,10 @@ impl<S: Store> Store for FaultyStore<S> {
     async fn follow_registers(
         &self,
         session: &dyn Session,
-        kind: KeyKind,
-        prefix: &str,
+        followed: Followed<'_>,
         report: ReportRegisters<'_>,
     ) -> Result<(), BackendError> {
-        self.store.follow_registers(session, kind, prefix, report).await
+        self.store.follow_registers(session, followed, report).await
     }
 
     async fn reload(&self) {

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::sleep;
 
+use super::page_sizer::PageSizer;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::batch::{BatchAnswer, BatchRead, MAX_BATCH_READS, Recency};
-use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::key_path::KeyPath;
 use crate::contract::register_feed::{
-    RegisterRead, RegisterReport, ReportRegisters, check_interval, time_to_read,
+    Followed, RegisterRead, RegisterReport, ReportRegisters, check_interval, time_to_read,
 };
 use crate::contract::session::Session;
 use crate::engine::batch;
@@ -21,8 +22,8 @@ const PAUSE_PER_BATCH: Duration = Duration::from_millis(500);
 
 /// Implements [`Session::follow_registers`] by reading all the registers again and again.
 ///
-/// The pause between two polls is 0.5 s for every 128 registers, up to the
-/// [`check_interval`].
+/// The pause between two polls is 0.5 s for every 128 registers, up to half the TTL, but at least a
+/// second for each megabyte of values.
 ///
 /// # Errors
 /// Returns the error of the first poll that fails.
@@ -31,19 +32,19 @@ const PAUSE_PER_BATCH: Duration = Duration::from_millis(500);
 /// Dropping the future has no effect.
 pub async fn poll_registers(
     session: &dyn Session,
-    kind: KeyKind,
-    prefix: &str,
+    followed: Followed<'_>,
     report: ReportRegisters<'_>,
 ) -> Result<(), BackendError> {
-    let mut batch_size = batch::FIRST_SIZE;
+    let mut sizer = sizer_for_unknown_values();
     loop {
         session.liveness().check_alive("watching registers")?;
 
         // The reads are current, because they follow a listing.
-        let paths = session.registers(kind, prefix, "", usize::MAX).await?;
-        let registers = read_in_batches(session, &paths, batch_size).await?;
+        let paths = session.registers(followed.kind, followed.prefix, "", usize::MAX).await?;
+        let registers = read_in_batches(session, &paths, sizer).await?;
 
-        batch_size = batch::size_for(value_sizes(&registers).max().unwrap_or(0));
+        let batch_size = batch::size_for(value_sizes(&registers).max().unwrap_or(0));
+        sizer = PageSizer::new(batch_size, batch_size);
         let pause = pause_after(&registers, session.ttl());
 
         report(RegisterReport::All(registers));
@@ -64,9 +65,6 @@ fn pause_after(registers: &[RegisterRead], ttl: Duration) -> Duration {
 
 /// Reads registers for a [`RegisterReport`]. The answers are [`Recency::Unconfirmed`].
 ///
-/// The batches stay small, because the size of one value says nothing about the next, and a huge
-/// reply would hold up the session's renewals.
-///
 /// # Errors
 /// Returns any error except one that only concerns a single register.
 ///
@@ -77,21 +75,28 @@ pub async fn read_registers(
     registers: impl IntoIterator<Item = KeyPath>,
 ) -> Result<Vec<RegisterRead>, BackendError> {
     let paths = Vec::from_iter(registers);
-    read_in_batches(session, &paths, batch::FIRST_SIZE).await
+    read_in_batches(session, &paths, sizer_for_unknown_values()).await
+}
+
+/// The batches stay small, because the size of one value says little about the next, and a huge
+/// reply would hold up the session's renewals.
+fn sizer_for_unknown_values() -> PageSizer {
+    PageSizer::new(1, batch::FIRST_SIZE)
 }
 
 async fn read_in_batches(
     session: &dyn Session,
     paths: &[KeyPath],
-    mut batch_size: usize,
+    mut sizer: PageSizer,
 ) -> Result<Vec<RegisterRead>, BackendError> {
     let mut found = Vec::with_capacity(paths.len());
-    while let Some(next) = paths[found.len()..].chunks(batch_size).next() {
+    while let Some(next) = paths[found.len()..].chunks(sizer.start_page()).next() {
         match read_batch(session, next).await {
-            Ok(registers) => found.extend(registers),
-            // The reply may be too large to arrive in time, in which case every retry would fail.
-            Err(error) if error.is_transient() && next.len() > 1 => batch_size = next.len().div_ceil(4),
-            Err(error) => return Err(error),
+            Ok(registers) => {
+                sizer.record_page(registers.len(), value_sizes(&registers).sum());
+                found.extend(registers);
+            }
+            Err(error) => sizer.record_failure(error)?,
         }
     }
     Ok(found)

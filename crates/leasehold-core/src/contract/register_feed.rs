@@ -3,8 +3,20 @@
 use std::time::Duration;
 
 use crate::contract::backend_error::BackendError;
-use crate::contract::key_path::KeyPath;
+use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::session::VersionedValue;
+
+/// The registers that a call to
+/// [`Session::follow_registers`](crate::backend::Session::follow_registers) is about.
+#[derive(Debug, Clone, Copy)]
+pub struct Followed<'a> {
+    /// Their kind, which is not [hashed](KeyKind::is_hashed).
+    pub kind: KeyKind,
+    /// The start of their [last segments](KeyPath::last_segment).
+    pub prefix: &'a str,
+    /// `false` if the caller only wants the first report, so that you don't need a watch.
+    pub wants_changes: bool,
+}
 
 /// A register and its content, which is `None` if the register doesn't exist. An error concerns
 /// only this register.

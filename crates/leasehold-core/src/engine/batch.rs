@@ -18,11 +18,11 @@ const CONCURRENT_READS: usize = 32;
 /// The size of a batch while we don't know how large the values are.
 pub(crate) const FIRST_SIZE: usize = 16;
 
-/// Returns the number of reads per batch at which the reply has a moderate size. A much larger
-/// reply could time out, or delay the session's renewals.
-pub(crate) fn size_for(bytes_per_read: usize) -> usize {
-    const REPLY_BYTES: usize = 4 << 20;
+/// A moderate size for a reply. A much larger one could time out, or delay the session's renewals.
+pub(crate) const REPLY_BYTES: usize = 4 << 20;
 
+/// Returns the number of reads per batch at which the reply has a moderate size.
+pub(crate) fn size_for(bytes_per_read: usize) -> usize {
     (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
 }
 

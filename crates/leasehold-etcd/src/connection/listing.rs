@@ -1,7 +1,7 @@
 //! Paged listings of key ranges.
 
 use etcd_client::{GetOptions, GetResponse, KeyValue};
-use leasehold_core::backend::BackendError;
+use leasehold_core::backend::{BackendError, PageSizer};
 
 use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
@@ -9,13 +9,9 @@ use crate::error::{Idempotency, corrupt};
 /// The number of keys per request, if the values are known to be small.
 const PAGE_SIZE: usize = 2_000;
 
-/// The limits for a page whose values may be large. etcd can't limit a reply by its size.
+/// The limits for a page whose values may be large.
 const FIRST_LARGE_PAGE_SIZE: usize = 16;
 const MAX_LARGE_PAGE_SIZE: usize = 1024;
-const LARGE_PAGE_BYTES: usize = 4 << 20;
-
-/// The factor by which such a page can grow or shrink.
-const LARGE_PAGE_STEP: usize = 8;
 
 /// The keys of a range as of one revision.
 pub(crate) struct Listing {
@@ -77,23 +73,16 @@ pub(crate) async fn list_large(
     range: &PrefixRange,
 ) -> Result<Listing, BackendError> {
     let mut listing = Listing { revision: 0, kvs: Vec::new() };
-    let mut size = FIRST_LARGE_PAGE_SIZE;
-    let mut max_size = MAX_LARGE_PAGE_SIZE;
+    let mut sizer = PageSizer::new(FIRST_LARGE_PAGE_SIZE, MAX_LARGE_PAGE_SIZE);
     loop {
         let start = listing.kvs.len();
-        match listing.read_page(connection, what, range, GetOptions::new(), size).await {
+        match listing.read_page(connection, what, range, GetOptions::new(), sizer.start_page()).await {
             Ok(false) => return Ok(listing),
             Ok(true) => {
-                let bytes: usize = listing.kvs[start..].iter().map(|kv| kv.value().len()).sum();
-                let fitting = LARGE_PAGE_BYTES / (bytes / size).max(1);
-                size = fitting.clamp(1, max_size.min(size * LARGE_PAGE_STEP));
+                let page = &listing.kvs[start..];
+                sizer.record_page(page.len(), page.iter().map(|kv| kv.value().len()).sum());
             }
-            // Huge values may follow small ones, and the same page would time out on every retry.
-            Err(error) if error.is_transient() && size > 1 => {
-                size = size.div_ceil(LARGE_PAGE_STEP);
-                max_size = size;
-            }
-            Err(error) => return Err(error),
+            Err(error) => sizer.record_failure(error)?,
         }
     }
 }

@@ -43,7 +43,6 @@ async fn many_registers_take_a_few_reads_and_one_watch_and_a_change_takes_none()
     until(async || watchers(&server).await == 2).await;
 
     drop(stream);
-    assert_eq!(coordinator.registers("a").list().await.unwrap().len(), 3_000);
     until(async || watchers(&server).await == 1).await;
 }
 

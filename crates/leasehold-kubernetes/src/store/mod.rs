@@ -21,7 +21,7 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
+    Followed, GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
     RegisterWriteOutcome, ReportRegisters, Session, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::watch;
@@ -249,12 +249,11 @@ impl Store for KubernetesStore {
     async fn follow_registers(
         &self,
         session: &dyn Session,
-        kind: KeyKind,
-        prefix: &str,
+        followed: Followed<'_>,
         report: ReportRegisters<'_>,
     ) -> Result<()> {
         let LeaseSession { api, layout, .. } = &*self.session;
-        let feed = RegisterFeed { api, layout, lease_session: Some(&self.session), kind, prefix };
+        let feed = RegisterFeed { api, layout, lease_session: Some(&self.session), followed };
         feed.follow(session, report).await
     }
 

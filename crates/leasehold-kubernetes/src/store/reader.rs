@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BatchAnswer, BatchRead, Entry, KeyKind, KeyPage, KeyPath, ReportRegisters, Session,
-    VersionedValue, async_trait, scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Followed, KeyKind, KeyPage, KeyPath, ReportRegisters,
+    Session, VersionedValue, async_trait, scan_registers,
 };
 
 use super::read_batch::{Listed, queues_to_list};
@@ -102,11 +102,10 @@ impl Reader for KubernetesReader {
     async fn follow_registers(
         &self,
         session: &dyn Session,
-        kind: KeyKind,
-        prefix: &str,
+        followed: Followed<'_>,
         report: ReportRegisters<'_>,
     ) -> Result<(), BackendError> {
-        let feed = RegisterFeed { api: &self.api, layout: &self.layout, lease_session: None, kind, prefix };
+        let feed = RegisterFeed { api: &self.api, layout: &self.layout, lease_session: None, followed };
         feed.follow(session, report).await
     }
 

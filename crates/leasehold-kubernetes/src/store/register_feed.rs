@@ -14,11 +14,13 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::time::Duration;
 
 use leasehold_core::backend::{
-    BackendErrorKind, KeyKind, KeyPath, RegisterRead, RegisterReport, ReportRegisters, Session,
+    BackendErrorKind, Followed, KeyPath, PageSizer, RegisterRead, RegisterReport, ReportRegisters, Session,
     check_interval, read_registers,
 };
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::registers::{PAGE_SIZE, content_of};
@@ -27,9 +29,11 @@ use crate::Result;
 use crate::cache::MAX_PENDING_EVENTS;
 use crate::connection::{Api, Call};
 use crate::layout::Layout;
-use crate::lease::Lease;
+use crate::lease::{Lease, Object};
 
-const WHAT: &str = "watching registers";
+const WHAT: &str = "reading registers";
+
+const FIRST_PAGE_SIZE: usize = 16;
 
 /// The approximate size of a Lease without its record.
 const LEASE_BYTES: usize = 1000;
@@ -40,8 +44,7 @@ pub(super) struct RegisterFeed<'a> {
     pub(super) layout: &'a Layout,
     /// `None` for a read-only connection.
     pub(super) lease_session: Option<&'a LeaseSession>,
-    pub(super) kind: KeyKind,
-    pub(super) prefix: &'a str,
+    pub(super) followed: Followed<'a>,
 }
 
 struct Listing {
@@ -52,61 +55,83 @@ struct Listing {
 
 impl RegisterFeed<'_> {
     pub(super) async fn follow(&self, session: &dyn Session, report: ReportRegisters<'_>) -> Result<()> {
+        let mut sizer = PageSizer::new(FIRST_PAGE_SIZE, PAGE_SIZE);
         loop {
             session.liveness().check_alive(WHAT)?;
             let events =
                 self.lease_session.map(|own| own.cache.register_events.subscribe(self.path_prefix()));
 
-            let Listing { registers, bytes } = self.list().await?;
+            let Listing { registers, bytes } = self.list(&mut sizer).await?;
             report(RegisterReport::All(registers));
 
-            let mut next_check = pin!(sleep(check_interval(session.ttl(), bytes)));
-            let Some(mut events) = events else {
-                next_check.await;
-                continue;
-            };
-            loop {
-                let mut paths = Vec::new();
-                tokio::select! {
-                    biased;
-                    () = &mut next_check => break,
-                    _ = events.recv_many(&mut paths, MAX_PENDING_EVENTS) => {}
-                }
-                if events.is_closed() {
-                    break;
-                }
-
-                let changed: BTreeSet<_> = paths.iter().filter_map(|path| self.register_at(path)).collect();
-                report(RegisterReport::Partial(read_registers(session, changed).await?));
+            let earliest_check = sleep(check_interval(Duration::ZERO, bytes));
+            let next_check = sleep(check_interval(session.ttl(), bytes));
+            match events {
+                Some(events) => self.report_events(session, events, next_check, report).await?,
+                None => next_check.await,
             }
+            earliest_check.await;
+        }
+    }
+
+    /// Reports the registers that have events, until `next_check` or the end of the subscription.
+    async fn report_events(
+        &self,
+        session: &dyn Session,
+        mut events: mpsc::Receiver<String>,
+        next_check: impl Future<Output = ()>,
+        report: ReportRegisters<'_>,
+    ) -> Result<()> {
+        let mut next_check = pin!(next_check);
+        loop {
+            let mut paths = Vec::new();
+            tokio::select! {
+                biased;
+                () = &mut next_check => return Ok(()),
+                _ = events.recv_many(&mut paths, MAX_PENDING_EVENTS) => {}
+            }
+            if events.is_closed() {
+                return Ok(());
+            }
+
+            let changed: BTreeSet<_> = paths.iter().filter_map(|path| self.register_at(path)).collect();
+            report(RegisterReport::Partial(read_registers(session, changed).await?));
         }
     }
 
     fn path_prefix(&self) -> String {
-        KeyPath::prefix(&self.layout.namespace, self.kind) + self.prefix
+        KeyPath::prefix(&self.layout.namespace, self.followed.kind) + self.followed.prefix
     }
 
     /// Returns `None` unless `path` is that of a followed register.
     fn register_at(&self, path: &str) -> Option<KeyPath> {
-        let segment = path.strip_prefix(&KeyPath::prefix(&self.layout.namespace, self.kind))?;
-        if !segment.starts_with(self.prefix) {
+        let segment = path.strip_prefix(&KeyPath::prefix(&self.layout.namespace, self.followed.kind))?;
+        if !segment.starts_with(self.followed.prefix) {
             return None;
         }
-        KeyPath::from_listing(&self.layout.namespace, self.kind, segment)
+        KeyPath::from_listing(&self.layout.namespace, self.followed.kind, segment)
     }
 
-    async fn list(&self) -> Result<Listing> {
-        let call = self.api.call(WHAT);
-        let selector = self.layout.select_registers(self.kind, 0);
+    async fn list(&self, sizer: &mut PageSizer) -> Result<Listing> {
+        let selector = self.layout.select_registers(self.followed.kind, 0);
 
         let mut listing = Listing { registers: Vec::new(), bytes: 0 };
         let mut next_page = String::new();
         loop {
-            let page = call.list(&selector, PAGE_SIZE, &next_page).await?;
-            for object in page.objects {
-                listing.bytes +=
-                    LEASE_BYTES + object.metadata.annotations.values().map(String::len).sum::<usize>();
+            let call = self.api.call(WHAT);
+            let page = match call.list(&selector, sizer.start_page(), &next_page).await {
+                Ok(page) => page,
+                Err(error) => {
+                    sizer.record_failure(error)?;
+                    continue;
+                }
+            };
 
+            let bytes = page.objects.iter().map(approximate_bytes).sum();
+            sizer.record_page(page.objects.len(), bytes);
+            listing.bytes += bytes;
+
+            for object in page.objects {
                 let path = Layout::register_path(&object.metadata);
                 let Some(register) = path.and_then(|path| self.register_at(&path)) else { continue };
                 let lease = self.layout.decode(object)?;
@@ -134,4 +159,8 @@ impl RegisterFeed<'_> {
             content => Ok((register, content)),
         }
     }
+}
+
+fn approximate_bytes(object: &Object) -> usize {
+    LEASE_BYTES + object.metadata.annotations.values().map(String::len).sum::<usize>()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use leasehold_core::backend::{
-    KeyKind, KeyPath, RegisterReport, RegisterWriteOutcome, Session, SessionOptions,
+    Followed, KeyKind, KeyPath, RegisterReport, RegisterWriteOutcome, Session, SessionOptions,
 };
 use leasehold_core::config::Namespace;
 use leasehold_core::register::VersionedValue;
@@ -70,7 +70,7 @@ impl Follower {
         let task = spawn(async move {
             let mut add = |report| sender.send_modify(|reported| reported.add(report));
             loop {
-                match session.follow_registers(KeyKind::Register, prefix, &mut add).await {
+                match session.follow_registers(changes_under(prefix), &mut add).await {
                     Err(error) if !error.is_transient() => panic!("following {prefix:?}: {error:?}"),
                     _ => sleep(QUIET_PERIOD / 10).await,
                 }
@@ -90,6 +90,10 @@ impl Follower {
         };
         soon(what, self.reported.wait_for(is_expected)).await.expect("following succeeds");
     }
+}
+
+fn changes_under(prefix: &str) -> Followed<'_> {
+    Followed { kind: KeyKind::Register, prefix, wants_changes: true }
 }
 
 async fn set(fixture: &Fixture, session: &Arc<dyn Session>, name: &str, value: &str) -> u64 {
@@ -183,8 +187,7 @@ pub(super) async fn changes_while_disconnected_are_reported(fixture: Fixture) {
 
     let mut reports = 0;
     let mut count = |_| reports += 1;
-    let followed =
-        soon("a new call fails", session.follow_registers(KeyKind::Register, "a", &mut count)).await;
+    let followed = soon("a new call fails", session.follow_registers(changes_under("a"), &mut count)).await;
     assert!(followed.is_err() && reports == 0, "{followed:?} after {reports} reports without the service");
 
     fixture.service.heal().await;

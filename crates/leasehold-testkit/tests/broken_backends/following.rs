@@ -5,7 +5,7 @@ use std::future::pending;
 use futures::future::select_all;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    KeyKind, RegisterRead, RegisterReport, ReportRegisters, Session, read_registers,
+    Followed, RegisterRead, RegisterReport, ReportRegisters, Session, read_registers,
 };
 
 use crate::{Bug, Result};
@@ -46,12 +46,11 @@ pub(crate) fn distort(bug: Bug, report: RegisterReport, resume_after: &Mutex<Opt
 /// Reads the registers again after each notification, but never checks for a lost one.
 pub(crate) async fn trust_notifications(
     session: &dyn Session,
-    kind: KeyKind,
-    prefix: &str,
+    followed: Followed<'_>,
     report: ReportRegisters<'_>,
 ) -> Result<()> {
     loop {
-        let paths = session.registers(kind, prefix, "", usize::MAX).await?;
+        let paths = session.registers(followed.kind, followed.prefix, "", usize::MAX).await?;
         let reads = read_registers(session, paths.clone()).await?;
         let versions: Vec<_> = reads.iter().map(version_of).collect();
         report(RegisterReport::All(reads));

@@ -19,7 +19,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use futures::FutureExt;
 use futures::future::join_all;
 use leasehold_core::backend::{
-    BackendError, KeyKind, KeyPath, Namespace, RegisterRead, RegisterReport, ReportRegisters, Session,
+    BackendError, Followed, KeyPath, Namespace, RegisterRead, RegisterReport, ReportRegisters, Session,
     check_interval, poll_registers, read_registers,
 };
 use tokio::time::{Instant, sleep_until};
@@ -31,7 +31,7 @@ use crate::connection::polled_nodes::MAX_VALUE_BYTES;
 use crate::connection::{Connection, Request};
 use crate::queue::listing::as_unsigned;
 
-const WHAT: &str = "watching registers";
+const WHAT: &str = "reading registers";
 
 /// The number of small registers that a check compares, which share a request.
 const CHECK_BUDGET: usize = 256;
@@ -42,14 +42,13 @@ const LARGE_COST: usize = 16;
 /// The registers of one kind whose last segment starts with a prefix.
 pub(crate) struct FollowedNames<'a> {
     namespace: &'a Namespace,
-    kind: KeyKind,
+    followed: Followed<'a>,
     directory: String,
-    prefix: &'a str,
 }
 
 impl<'a> FollowedNames<'a> {
-    pub(crate) fn new(namespace: &'a Namespace, kind: KeyKind, prefix: &'a str) -> Self {
-        Self { namespace, kind, directory: kind_directory(namespace.as_str(), kind.segment()), prefix }
+    pub(crate) fn new(namespace: &'a Namespace, followed: Followed<'a>) -> Self {
+        Self { namespace, followed, directory: kind_directory(namespace.as_str(), followed.kind.segment()) }
     }
 
     pub(crate) async fn follow(
@@ -58,9 +57,12 @@ impl<'a> FollowedNames<'a> {
         connection: &Connection,
         report: ReportRegisters<'_>,
     ) -> Result<(), BackendError> {
-        let Some(watch) = DirectoryWatch::open(connection, &self.directory).await? else {
-            return poll_registers(session, self.kind, self.prefix, report).await;
+        let watch = if self.followed.wants_changes {
+            DirectoryWatch::open(connection, &self.directory).await?
+        } else {
+            None
         };
+        let Some(watch) = watch else { return poll_registers(session, self.followed, report).await };
 
         let listing = {
             let request = connection.request(WHAT)?;
@@ -81,10 +83,10 @@ impl<'a> FollowedNames<'a> {
 
     /// Returns `None` for a marker, a foreign node or a register outside the prefix.
     fn register_named(&self, child: &str) -> Option<KeyPath> {
-        if !child.starts_with(self.prefix) {
+        if !child.starts_with(self.followed.prefix) {
             return None;
         }
-        KeyPath::from_listing(self.namespace, self.kind, child)
+        KeyPath::from_listing(self.namespace, self.followed.kind, child)
     }
 
     fn register_at(&self, node: &str) -> Option<KeyPath> {

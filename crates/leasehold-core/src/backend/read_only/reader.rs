@@ -11,7 +11,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Entry;
-use crate::contract::register_feed::ReportRegisters;
+use crate::contract::register_feed::{Followed, ReportRegisters};
 use crate::contract::session::{Session, VersionedValue};
 
 /// How often to poll a queue or register that someone is waiting on.
@@ -82,11 +82,10 @@ pub trait Reader: Send + Sync + 'static {
     async fn follow_registers(
         &self,
         session: &dyn Session,
-        kind: KeyKind,
-        prefix: &str,
+        followed: Followed<'_>,
         report: ReportRegisters<'_>,
     ) -> Result<(), BackendError> {
-        poll_registers(session, kind, prefix, report).await
+        poll_registers(session, followed, report).await
     }
 
     /// Waits for the reader to reconnect, after which the engine reads large registers again. You

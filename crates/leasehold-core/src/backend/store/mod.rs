@@ -35,7 +35,7 @@ use crate::contract::batch::{BatchAnswer, BatchRead, Fingerprint};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
-use crate::contract::register_feed::ReportRegisters;
+use crate::contract::register_feed::{Followed, ReportRegisters};
 use crate::contract::register_scan::KeyPage;
 use crate::contract::server_report::Finding;
 use crate::contract::session::{
@@ -187,11 +187,10 @@ pub trait Store: Send + Sync + 'static {
     fn follow_registers(
         &self,
         session: &dyn Session,
-        kind: KeyKind,
-        prefix: &str,
+        followed: Followed<'_>,
         report: ReportRegisters<'_>,
     ) -> impl Request<()> {
-        poll_registers(session, kind, prefix, report)
+        poll_registers(session, followed, report)
     }
 
     /// Loads the version of a register for a replica.

@@ -25,7 +25,7 @@ use super::mirror::{Change, Content, Mirror, by_name};
 use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::{KeyKind, KeyPath};
-use crate::contract::register_feed::{RegisterRead, RegisterReport, ReportRegisters};
+use crate::contract::register_feed::{Followed, RegisterRead, RegisterReport};
 use crate::contract::session::Session;
 use crate::engine::reconciliation::period;
 use crate::engine::stall::Stall;
@@ -73,16 +73,10 @@ impl KeyHandle {
     }
 }
 
-async fn follow(
-    session: &dyn Session,
-    prefix: &str,
-    report: ReportRegisters<'_>,
-) -> Result<(), BackendError> {
-    let segment = KeyPath::segment_prefix(KeyKind::Register, prefix);
-    session.follow_registers(KeyKind::Register, &segment, report).await
-}
-
 async fn first_report(session: &dyn Session, prefix: &str) -> Result<Vec<RegisterRead>, BackendError> {
+    let prefix = &KeyPath::segment_prefix(KeyKind::Register, prefix);
+    let followed = Followed { kind: KeyKind::Register, prefix, wants_changes: false };
+
     let (sender, mut reports) = mpsc::channel(1);
     let mut report = |report| {
         if let RegisterReport::All(registers) = report {
@@ -93,7 +87,7 @@ async fn first_report(session: &dyn Session, prefix: &str) -> Result<Vec<Registe
     let ended = tokio::select! {
         biased;
         Some(registers) = reports.recv() => return Ok(registers),
-        ended = follow(session, prefix, &mut report) => ended,
+        ended = session.follow_registers(followed, &mut report) => ended,
     };
     if let Ok(registers) = reports.try_recv() {
         return Ok(registers);
@@ -170,6 +164,8 @@ impl FollowTask {
         live: &LiveSession,
         first_report_at: &mut Option<Instant>,
     ) -> Result<(), BackendError> {
+        let prefix = &KeyPath::segment_prefix(KeyKind::Register, &self.prefix);
+        let followed = Followed { kind: KeyKind::Register, prefix, wants_changes: true };
         let mut report = |report| {
             first_report_at.get_or_insert_with(Instant::now);
             self.stall.end();
@@ -180,7 +176,7 @@ impl FollowTask {
         let outcome = tokio::select! {
             biased;
             _ = live.liveness().wait_loss_noticed() => Ok(()),
-            outcome = follow(&*live.session, &self.prefix, &mut report) => outcome,
+            outcome = live.session.follow_registers(followed, &mut report) => outcome,
         };
         if outcome.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::SessionLost) {
             live.mark_ended();
