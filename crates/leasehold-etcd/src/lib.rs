@@ -63,8 +63,9 @@
 //! - When you try to acquire permits or a read lock without waiting, the backend lists the queue
 //!   and then sends a transaction. Concurrent attempts all succeed as long as the lock can admit
 //!   them all. If the lock is busy, a non-blocking attempt writes nothing.
-//! - When a session has many pending transactions, it combines those for different locks into a
-//!   single request, which becomes a single Raft log entry.
+//! - When a session has transactions pending for more than eight locks, it combines those for
+//!   different locks into a single request, which becomes a single Raft log entry. Later calls for
+//!   a lock wait for one that is part of such a batch, so that they can't overtake it.
 //! - While a session is waiting for a lock, it keeps a local copy of that lock's queue. The
 //!   session's first waiter opens a watch and lists the keys once. From then on, watch events keep
 //!   the copy up to date for all of the session's waiters. Every change to the queue is sent to

@@ -252,7 +252,6 @@ impl EntryDeletion<'_> {
     ) -> Result<DeleteTxnOutcome, BackendError> {
         let context = &self.queue.context;
         let space = if self.extra_ops.is_empty() { space_for_rest } else { Space::Needed };
-        let batchable = Batchable { queue: self.queue.layout().prefix(), space };
 
         conditions.extend(self.key.exists());
         let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
@@ -261,6 +260,7 @@ impl EntryDeletion<'_> {
         let mut otherwise = vec![self.key.check_op(), TxnOp::get(context.key.as_str(), None)];
         otherwise.extend_from_slice(self.extra_ops);
 
+        let batchable = Batchable { call: &mut self.queue.call(), space };
         let response = context.txn(WHAT, Some(batchable), conditions, then, otherwise).await?;
         match &response.responses[..] {
             [TxnOpResponse::Delete(_), rest @ ..] => {

@@ -37,7 +37,7 @@ use leasehold_core::backend::{
 use tokio::time::sleep;
 
 use crate::connection::listing;
-use crate::connection::txn_batcher::TxnOutcome;
+use crate::connection::txn_batcher::{QueueCall, TxnOutcome};
 use crate::error::corrupt;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
@@ -107,7 +107,7 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
 async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
     let layout = queue.layout();
     if entry.mode == Mode::Exclusive {
-        let response = try_create_entry(queue, entry, QueueCondition::Empty, None).await?;
+        let response = try_create_entry(queue, &mut queue.call(), entry, QueueCondition::Empty, None).await?;
         match response.outcome {
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(sample) => {
@@ -122,7 +122,9 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
     let mut backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
     let mut last_listed = u64::MAX;
     for _ in 0..MAX_ROUNDS {
-        let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
+        let mut call = queue.call();
+        let list = || listing::list(&queue.context.connection, WHAT, layout.prefix());
+        let listing = queue.context.batcher.read_in_turn(WHAT, &mut call, list).await?;
         let contenders: Contenders = listing
             .kvs
             .iter()
@@ -139,7 +141,10 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
         let revision = listing.revision;
         let conditions = entry_class::conditions(layout, entry.mode, (&contenders, revision), last_listed);
         let condition = QueueCondition::Admits { conditions, revision, contenders, keys };
-        match try_create_entry(queue, entry, condition, None).await?.outcome {
+        let response = try_create_entry(queue, &mut call, entry, condition, None).await?;
+        drop(call);
+
+        match response.outcome {
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(_) => {}
         }
@@ -158,8 +163,9 @@ async fn enqueue_to_wait(
     entry: &NewEntry,
     plan: EnqueuePlan,
 ) -> Result<EnqueueOutcome, BackendError> {
+    let mut call = queue.call();
     if plan == EnqueuePlan::Replica {
-        let response = try_create_entry(queue, entry, QueueCondition::Nothing, None).await?;
+        let response = try_create_entry(queue, &mut call, entry, QueueCondition::Nothing, None).await?;
         return require_placed(response.outcome);
     }
 
@@ -172,11 +178,14 @@ async fn enqueue_to_wait(
         None
     };
 
-    let alone = if plan == EnqueuePlan::FastPath { create_if_empty(queue, entry).await? } else { None };
+    let alone =
+        if plan == EnqueuePlan::FastPath { create_if_empty(queue, &mut call, entry).await? } else { None };
     let CreateResponse { outcome, keys, is_new } = match alone {
         Some(created) => created,
-        None => try_create_entry(queue, entry, QueueCondition::Nothing, pending).await?,
+        None => try_create_entry(queue, &mut call, entry, QueueCondition::Nothing, pending).await?,
     };
+    // The entry has its place, and registering it below is a call of its own.
+    drop(call);
     let enqueued = require_placed(outcome)?;
 
     if expects_notification && is_new {
@@ -253,7 +262,7 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
     let exists = notification::entry_exists(queue.layout(), EntryRef { attempt: entry, slot, order });
     let then = notification_ops(queue, entry, pending.needs_key).collect();
 
-    let response = queue.txn(WHAT, vec![exists], then, Vec::new()).await?;
+    let response = queue.txn(&mut queue.call(), WHAT, vec![exists], then, Vec::new()).await?;
     if response.succeeded {
         // The transaction didn't read any other keys, so we need a listing to find the predecessor.
         let is_known_alone = false;
@@ -267,12 +276,13 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
 /// tombstone.
 async fn create_if_empty(
     queue: &EtcdQueue,
+    call: &mut QueueCall<'_>,
     entry: &NewEntry,
 ) -> Result<Option<CreateResponse>, BackendError> {
     let tombstone = queue.layout().tombstone_key(entry.attempt);
     let conditions = vec![is_empty(queue), Compare::create_revision(tombstone, CompareOp::Equal, 0)];
 
-    let txn = queue.txn(WHAT, conditions, vec![put_entry(queue, entry)], Vec::new());
+    let txn = queue.txn(call, WHAT, conditions, vec![put_entry(queue, entry)], Vec::new());
     let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
     if !response.succeeded {
         return Ok(None);
@@ -299,6 +309,7 @@ fn put_entry(queue: &EtcdQueue, entry: &NewEntry) -> TxnOp {
 
 async fn try_create_entry(
     queue: &EtcdQueue,
+    call: &mut QueueCall<'_>,
     entry: &NewEntry,
     condition: QueueCondition,
     pending: Option<PendingEnqueue<'_>>,
@@ -338,7 +349,7 @@ async fn try_create_entry(
         TxnOp::get(prefix, Some(first_keys(SAMPLE_SIZE))),
     ];
 
-    let txn = queue.txn(WHAT, conditions, then, otherwise);
+    let txn = queue.txn(call, WHAT, conditions, then, otherwise);
     let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
     if response.succeeded {
         on_created(queue, entry, &key, condition, pending, &response)

@@ -15,7 +15,7 @@ use crate::queue::keys::Keyspace;
 /// The state shared by a session's queues.
 pub(crate) struct SessionContext {
     pub(crate) connection: Arc<Connection>,
-    pub(crate) batcher: Arc<TxnBatcher>,
+    pub(crate) batcher: TxnBatcher,
     pub(crate) lease: Lease,
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) key: SessionKey,
@@ -34,7 +34,7 @@ impl SessionContext {
     pub(crate) async fn txn(
         &self,
         what: &'static str,
-        batchable: Option<Batchable<'_>>,
+        batchable: Option<Batchable<'_, '_>>,
         conditions: Vec<Compare>,
         then: Vec<TxnOp>,
         otherwise: Vec<TxnOp>,

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, LockBackend, NewEntry};
-use leasehold_fixtures::long_timeout_builder;
-use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_core::config::Namespace;
+use leasehold_fixtures::batches::{self, Batches};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_testkit::polls::poll_times;
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
@@ -16,6 +19,28 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 const TIMEOUT: Duration = Duration::from_secs(240);
+
+async fn open_batches(endpoint: &str) -> Batches {
+    Batches::new(open_with_long_timeouts(backend(endpoint)).await, Namespace::default()).await
+}
+
+/// Delivers the requests that a proxy has held back when dropped.
+struct HeldRequests<'a>(&'a Proxy);
+
+impl Drop for HeldRequests<'_> {
+    fn drop(&mut self) {
+        self.0.release();
+    }
+}
+
+/// Holds back requests, and waits until a batch is among them. It is far longer than anything else
+/// that the session sends.
+async fn hold_batch(proxy: &Proxy) -> HeldRequests<'_> {
+    let before = proxy.counts().held_bytes;
+    proxy.hold_requests();
+    proxy.wait_until(|counts| counts.held_bytes > before + 150 * batches::LOCKS).await;
+    HeldRequests(proxy)
+}
 
 #[tokio::test]
 async fn transactions_for_concurrent_locks_are_batched() {
@@ -141,4 +166,89 @@ async fn an_enqueue_that_times_out_in_a_batch_is_indeterminate() {
         let may_exist = reply.is_ok() || kind(reply) == BackendErrorKind::Indeterminate;
         assert!(may_exist || entries.is_empty(), "a failed enqueue created an entry in {path}");
     }
+}
+
+#[tokio::test]
+async fn later_calls_do_not_overtake_one_that_waits_for_a_batch() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let batches = open_batches(&server.endpoint()).await;
+    let other = open_with_long_timeouts(backend(&server.endpoint())).await;
+
+    batches.assert_later_calls_stay_behind(&*other).await;
+    batches.assert_try_lock_stays_behind_a_release().await;
+}
+
+#[tokio::test]
+async fn a_missing_entry_fails_no_other_withdrawal() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let batches = open_batches(&server.endpoint()).await;
+    let other = open_with_long_timeouts(backend(&server.endpoint())).await;
+
+    batches.assert_withdrawals_are_independent(&*other).await;
+}
+
+#[tokio::test]
+async fn enqueues_can_be_cancelled_before_and_during_their_batch() {
+    let (_server, proxy) = server_behind_proxy().await;
+    let batches = open_batches(&proxy.endpoint()).await;
+
+    batches.assert_waiting_enqueues_can_be_cancelled().await;
+    batches.assert_sent_enqueues_can_be_cancelled(hold_batch(&proxy)).await;
+}
+
+#[tokio::test]
+async fn closing_the_session_fails_the_enqueues_that_wait_for_a_batch() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let batches = open_batches(&server.endpoint()).await;
+    let other = open_with_long_timeouts(backend(&server.endpoint())).await;
+
+    batches.assert_closing_fails_waiting_enqueues(&*other).await;
+}
+
+#[tokio::test]
+async fn a_batch_whose_reply_is_lost_is_applied_once() {
+    let (server, proxy) = server_behind_proxy().await;
+    let batches = open_batches(&proxy.endpoint()).await;
+    let other = open_with_long_timeouts(backend(&server.endpoint())).await;
+    let locks = batches.new_locks();
+    let stored = async || other.queue(&locks[0].path).entries().await.unwrap();
+    let lose_reply = async || {
+        let held = hold_batch(&proxy).await;
+        let before = stored().await;
+        proxy.hold_replies();
+        drop(held);
+
+        until(async || stored().await != before).await;
+        proxy.cut();
+        proxy.heal();
+    };
+
+    let failures = batches.assert_enqueues_survive(&locks, lose_reply()).await;
+    assert_eq!(failures, batches::LOCKS);
+
+    let failures = batches.assert_withdrawals_survive(&locks, lose_reply()).await;
+    assert_eq!(failures, batches::LOCKS);
+}
+
+#[tokio::test]
+async fn a_batch_is_applied_once_despite_a_failover() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let proxy = Proxy::start(&cluster.node(follower).endpoint()).await;
+    let batches = open_batches(&proxy.endpoint()).await;
+    let fail_over = async || {
+        let held = hold_batch(&proxy).await;
+        let leader = cluster.node(cluster.leader().await);
+        leader.pause();
+        drop(held);
+
+        proxy.wait_until(|counts| counts.held_bytes == 0).await;
+        leader.kill().await;
+        leader.restart().await;
+        cluster.ready().await;
+    };
+
+    let locks = batches.new_locks();
+    batches.assert_enqueues_survive(&locks, fail_over()).await;
+    batches.assert_withdrawals_survive(&locks, fail_over()).await;
 }
