@@ -3,28 +3,60 @@
 //! Creating just the entry fails if the directory is missing, and creating both fails if it exists.
 //! We could send the two requests together, but Nagle's algorithm would delay the second. Instead,
 //! the session sends whichever one suited its most recent enqueues. A wrong guess costs a round
-//! trip and a failed transaction.
+//! trip and a failed transaction, and in a [batch](super::write_batch), it fails the others too.
 
-use std::sync::atomic::AtomicU8;
-use std::sync::atomic::Ordering::Relaxed;
+use leasehold_core::backend::sync::Mutex;
 
 /// How many directories in a row must be missing before we expect the next one to be missing too.
 /// Requiring more than one means that an occasional new name doesn't slow down the next enqueue.
-const STREAK_THRESHOLD: u8 = 2;
+const STREAK_THRESHOLD: u32 = 2;
 
-/// How many enqueues in a row have had to create their directory.
+/// How many directories in a row must be in the same state before we risk a batch on the
+/// prediction. This is several times the length of a batch.
+const CONFIDENT_STREAK: u32 = 256;
+
+/// Whether a queue's directory exists.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum DirectoryState {
+    #[default]
+    Existing,
+    Missing,
+}
+
+/// How sure we are of a [`DirectoryState`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Confidence {
+    /// The server has just reported it, or it has been the same for many enqueues in a row.
+    High,
+    /// It is only a guess.
+    Low,
+}
+
+/// The latest enqueues that all found their directory in the same state.
 #[derive(Default)]
-pub(crate) struct DirectoryPredictor(AtomicU8);
+struct Streak {
+    state: DirectoryState,
+    length: u32,
+}
+
+#[derive(Default)]
+pub(crate) struct DirectoryPredictor(Mutex<Streak>);
 
 impl DirectoryPredictor {
-    /// Returns `true` if the next directory is probably missing too.
-    pub(super) fn predicts_missing(&self) -> bool {
-        self.0.load(Relaxed) >= STREAK_THRESHOLD
+    /// Returns the probable state of the next directory.
+    pub(super) fn predict(&self) -> (DirectoryState, Confidence) {
+        let streak = self.0.lock();
+        match streak.length {
+            ..STREAK_THRESHOLD => (DirectoryState::Existing, Confidence::Low),
+            STREAK_THRESHOLD..CONFIDENT_STREAK => (streak.state, Confidence::Low),
+            CONFIDENT_STREAK.. => (streak.state, Confidence::High),
+        }
     }
 
-    pub(super) fn record(&self, is_new_directory: bool) {
-        // A lost update only causes a wrong guess.
-        let count = if is_new_directory { self.0.load(Relaxed).saturating_add(1) } else { 0 };
-        self.0.store(count, Relaxed);
+    /// Records the state in which an enqueue found its directory.
+    pub(super) fn record(&self, state: DirectoryState) {
+        let mut streak = self.0.lock();
+        let length = if streak.state == state { streak.length.saturating_add(1) } else { 1 };
+        *streak = Streak { state, length };
     }
 }

@@ -24,7 +24,7 @@ use crate::connection::{Connection, DisconnectTracker, MAX_IN_FLIGHT};
 use crate::queue::layout::{Directory, Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
 
-type ListResult = Result<Arc<Listing>, Error>;
+pub(super) type ListResult = Result<Arc<Listing>, Error>;
 
 /// The listing state shared by all users of a queue.
 pub(crate) struct QueueReader {

@@ -43,7 +43,7 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
 
 /// Deletes an attempt's entry. Searches for it unless `known_node` exists. Returns `true` if the
 /// entry existed.
-pub(crate) async fn delete_entry(
+async fn delete_entry(
     client: &Client,
     directory: &Directory,
     attempt: AttemptId,
@@ -62,7 +62,7 @@ pub(crate) async fn delete_entry(
 
 /// Deletes all of an attempt's nodes, including those from pending create requests. Returns `true`
 /// if any existed.
-async fn delete_attempt_nodes(
+pub(crate) async fn delete_attempt_nodes(
     client: &Client,
     directory: &Directory,
     attempt: AttemptId,

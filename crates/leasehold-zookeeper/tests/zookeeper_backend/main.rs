@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod access;
+mod batches;
 mod clock_jumps;
 mod costs;
 mod current_answers;
