@@ -88,8 +88,10 @@ measure() {
         # The API server cannot serve 1,000 locks at once within the request timeout.
         kubernetes/network) run --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
         */network) run --measure free,contention,permits,takeover,at-once ;;
-        etcd/recipes) run --measure recipes,new-names ;;
-        zookeeper/recipes) run --measure recipes,new-names --only leasehold --only Curator --only 'the floor' ;;
+        etcd/recipes) run --measure recipes,new-names,at-once-new ;;
+        zookeeper/recipes)
+            run --measure recipes,new-names,at-once-new --only leasehold --only Curator --only 'the floor'
+            ;;
         */cluster) run --setting cluster --contenders 8 ;;
         etcd/packets) run "${packets[@]}" --only 'Go client' ;;
         zookeeper/packets) run "${packets[@]}" --only Curator ;;

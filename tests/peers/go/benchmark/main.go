@@ -56,7 +56,7 @@ func obey(words []string) []int64 {
 	case "new-names":
 		return newNames(number(1))
 	case "at-once":
-		return atOnce(number(1))
+		return atOnce(number(1), number(2))
 	case "contend":
 		return contend(time.Duration(number(2))*time.Millisecond, time.Duration(number(3))*time.Millisecond)
 	default:
@@ -110,12 +110,17 @@ func newNames(rounds int) []int64 {
 	return []int64{int64(time.Since(began))}
 }
 
-func atOnce(locks int) []int64 {
+func atOnce(locks, newPercent int) []int64 {
 	var tasks sync.WaitGroup
 	began := time.Now()
 	for lock := range locks {
+		name := fmt.Sprintf("/go/%06d", lock)
+		if lock*newPercent%100 < newPercent {
+			usedNames++
+			name = fmt.Sprintf("/go/new-%d", usedNames)
+		}
 		tasks.Go(func() {
-			mutex := concurrency.NewMutex(sessions[0], fmt.Sprintf("/go/%06d", lock))
+			mutex := concurrency.NewMutex(sessions[0], name)
 			acquire(mutex)
 			release(mutex)
 		})

@@ -50,8 +50,14 @@ class Contest:
                 pass
         return [time.perf_counter_ns() - began]
 
-    def at_once(self, locks):
-        locks = [self.lock(0, f"{number:06}") for number in range(int(locks))]
+    def at_once(self, locks, new_percent):
+        def name(number):
+            if number * int(new_percent) % 100 < int(new_percent):
+                self.used_names += 1
+                return f"new-{self.used_names}"
+            return f"{number:06}"
+
+        locks = [self.lock(0, name(number)) for number in range(int(locks))]
         start = threading.Event()
 
         def work(lock):

@@ -102,6 +102,8 @@ pub(crate) enum Measurement {
     Takeover,
     /// The tasks of a process acquire many locks
     AtOnce,
+    /// The same with 10% new names, and with only new names
+    AtOnceNew,
     /// The members of a group watch each other
     Group,
     /// Idle sessions hold a lock each
@@ -159,7 +161,7 @@ pub(crate) struct Options {
     /// The measured part of a contention
     #[arg(long = "seconds", default_value = "1.5", value_parser = seconds)]
     pub(crate) time: Duration,
-    /// Locks of `at-once`
+    /// Locks of `at-once` and `at-once-new`
     #[arg(long, default_value = "1000", value_parser = numbers)]
     pub(crate) locks: Numbers,
     /// Members of `group`

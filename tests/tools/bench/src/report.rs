@@ -33,6 +33,10 @@ fn heading(work: Work) -> (String, Option<(&'static str, usize)>) {
             return (contest.title() + ": counts per acquisition", Some(("clients", contest.clients)));
         }
         Work::AtOnce(locks) => ("Many locks at once: counts per lock", Some(("locks", locks))),
+        Work::AtOnceNew { percent, locks } => {
+            let title = format!("Many locks at once, {percent}% with new names: counts per lock");
+            return (title, Some(("locks", locks)));
+        }
         Work::Handoff => ("From a release to the grant in another process", None),
         Work::Takeover => ("From `kill -9` of the holder to the grant of a waiter", None),
         Work::Restart => {

@@ -62,6 +62,11 @@ pub(crate) enum Work {
     Contended(Contest),
     /// This many tasks of a process each acquire their own lock at once.
     AtOnce(usize),
+    /// The same, but `percent` of the locks have a name that has never been used.
+    AtOnceNew {
+        percent: usize,
+        locks: usize,
+    },
     /// A holder releases the lock to a waiter in another process.
     Handoff,
     /// A waiter takes over from a killed holder.

@@ -24,6 +24,9 @@ const SHORT_TURNS: usize = 4;
 /// start and stop.
 const MAX_TURNS_OF_MANY: usize = 2;
 
+/// The shares of new names in `at-once-new`, in percent.
+const NEW_NAME_PERCENTAGES: [usize; 2] = [10, 100];
+
 pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
     let monitor = machine::LoadMonitor::begin();
     let (setup, mut peers) = Setup::start(options).await?;
@@ -70,6 +73,11 @@ fn workloads(options: &Options, measurement: Measurement) -> Vec<Work> {
         Measurement::Handoff => vec![Work::Handoff],
         Measurement::Takeover => vec![Work::Takeover, Work::Restart],
         Measurement::AtOnce => sizes(&options.locks, Work::AtOnce),
+        Measurement::AtOnceNew => {
+            let with_share =
+                |percent| options.locks.iter().map(move |&locks| Work::AtOnceNew { percent, locks });
+            NEW_NAME_PERCENTAGES.into_iter().flat_map(with_share).collect()
+        }
         Measurement::Group => sizes(&options.members, Work::Join),
         Measurement::Sessions => sizes(&options.sessions, Work::Sessions),
         Measurement::Held => sizes(&options.held, Work::Held),
@@ -93,7 +101,9 @@ struct Snapshot {
 impl Runner<'_> {
     async fn measure(&mut self, work: Work, peers: &mut Peers<'_>) -> Result<(), Failure> {
         let turns = match work {
-            Work::Free | Work::NewNames | Work::AtOnce(_) => return self.short_turns(work, peers).await,
+            Work::Free | Work::NewNames | Work::AtOnce(_) | Work::AtOnceNew { .. } => {
+                return self.short_turns(work, peers).await;
+            }
             Work::Takeover => return self.takeovers(peers).await,
             Work::Contended(contest) if contest.clients > USUAL_CLIENTS => {
                 self.options.turns.min(MAX_TURNS_OF_MANY)
@@ -136,11 +146,13 @@ impl Runner<'_> {
                 let peer = peer.as_mut();
                 let rounds = self.options.rounds;
                 let per_round = |time: Duration| ("ms", time.as_secs_f64() * 1e3 / rounds as f64);
+                let rate = |locks: usize, time: Duration| ("locks/s", locks as f64 / time.as_secs_f64());
 
                 let before = self.read(peer).await?;
                 let (figure, number) = match work {
-                    Work::AtOnce(locks) => {
-                        (("locks/s", locks as f64 / peer.at_once(locks).await?.as_secs_f64()), locks)
+                    Work::AtOnce(locks) => (rate(locks, peer.at_once(locks, 0).await?), locks),
+                    Work::AtOnceNew { percent, locks } => {
+                        (rate(locks, peer.at_once(locks, percent).await?), locks)
                     }
                     Work::NewNames => (per_round(peer.new_names(rounds).await?), rounds),
                     _ => (per_round(peer.free(rounds).await?), rounds),

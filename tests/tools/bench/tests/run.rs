@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const CONTENTIONS: [&str; 2] = ["A mutex, 0 ms", "A mutex, 5 ms"];
+const AT_ONCE_NEW: [&str; 2] = ["10% with new names", "100% with new names"];
 const NEW_NAMES: &str = "A lock with a new name";
 const PERMITS: &str = "4 permits and 9 tasks";
 const KILLS: [&str; 2] = ["grant of a waiter", "after a restart"];
@@ -100,7 +101,11 @@ fn redis_benchmark_covers_every_library() {
 #[test]
 #[ignore = "needs foreign clients"]
 fn etcd_benchmark_covers_every_library_on_a_three_node_cluster() {
-    let page = Page::of("etcd", "--setting cluster --measure free,new-names,contention,takeover,at-once");
+    let page = Page::of(
+        "etcd",
+        "--setting cluster --measure free,new-names,contention,takeover,at-once,at-once-new",
+    );
+    page.assert_shows(&AT_ONCE_NEW, &["leasehold", "etcd's lock call", "Go client"]);
     page.assert_shows(&[NEW_NAMES], &["leasehold", "etcd's lock call", "Go client", "the floor"]);
     page.assert_compares(&["leasehold", "etcd's lock call", "Go client"]);
     page.assert_versions(&["server: etcd", "Go client:"]);
@@ -110,8 +115,11 @@ fn etcd_benchmark_covers_every_library_on_a_three_node_cluster() {
 #[test]
 #[ignore = "needs foreign clients"]
 fn zookeeper_benchmark_covers_every_library_and_recipe() {
-    let page =
-        Page::of("zookeeper", "--measure free,new-names,contention,recipes,permits,group,takeover,at-once");
+    let page = Page::of(
+        "zookeeper",
+        "--measure free,new-names,contention,recipes,permits,group,takeover,at-once,at-once-new",
+    );
+    page.assert_shows(&AT_ONCE_NEW, &["leasehold", "zookeeper-client", "Curator", "kazoo"]);
     page.assert_compares(&["leasehold", "zookeeper-client", "Curator", "kazoo"]);
     page.assert_shows(&[NEW_NAMES], &["leasehold", "zookeeper-client", "Curator", "kazoo"]);
     let recipes =

@@ -105,7 +105,7 @@ public final class CuratorBenchmark {
             case "new-names":
                 return newNames(Integer.parseInt(words[1]));
             case "at-once":
-                return atOnce(Integer.parseInt(words[1]));
+                return atOnce(Integer.parseInt(words[1]), Integer.parseInt(words[2]));
             case "contend":
                 return contend(new Contest(words));
             case "group":
@@ -190,12 +190,17 @@ public final class CuratorBenchmark {
         return List.of(System.nanoTime() - began);
     }
 
-    private static List<Long> atOnce(int locks) throws Exception {
+    private static List<Long> atOnce(int locks, int newPercent) throws Exception {
         CountDownLatch ready = new CountDownLatch(locks);
         CountDownLatch start = new CountDownLatch(1);
         List<Future<List<Long>>> ends = new ArrayList<>();
         for (int number = 0; number < locks; number++) {
-            Lock lock = mutex(Integer.toString(number));
+            String name = Integer.toString(number);
+            if (number * newPercent % 100 < newPercent) {
+                usedNames++;
+                name = "new-" + usedNames;
+            }
+            Lock lock = mutex(name);
             ends.add(threads.submit(() -> {
                 ready.countDown();
                 start.await();

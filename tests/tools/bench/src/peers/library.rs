@@ -77,13 +77,14 @@ impl Library {
     }
 
     pub(super) fn supports(self, work: Work) -> bool {
+        let is_at_once = matches!(work, Work::AtOnce(_) | Work::AtOnceNew { .. });
         match (self, work) {
             (Self::Leasehold, _) | (_, Work::Free | Work::NewNames) => true,
             _ if self.name() == Self::BASELINE => false,
             // A waiting file lock would block the benchmark's thread.
-            (Self::FileLock, Work::Contended(_) | Work::AtOnce(_)) => false,
+            (Self::FileLock, Work::Contended(_) | Work::AtOnce(_) | Work::AtOnceNew { .. }) => false,
             (_, Work::Contended(contest)) => contest.recipe == Recipe::Mutex,
-            _ => matches!(work, Work::AtOnce(_) | Work::Handoff | Work::Takeover | Work::Restart),
+            _ => is_at_once || matches!(work, Work::Handoff | Work::Takeover | Work::Restart),
         }
     }
 

@@ -50,8 +50,8 @@ pub(crate) trait Peer {
     async fn new_names(&mut self, rounds: usize) -> Result<Duration, Failure>;
 
     /// Returns the time for concurrent tasks of the first client to acquire and release a lock
-    /// each.
-    async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure>;
+    /// each. `new_percent` of the locks, spread evenly among the others, get a new name.
+    async fn at_once(&mut self, locks: usize, new_percent: usize) -> Result<Duration, Failure>;
 
     /// Lets each task acquire once, and then again until `time` is over.
     async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure>;

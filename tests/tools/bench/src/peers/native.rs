@@ -106,11 +106,17 @@ impl Peer for Native {
         Ok(began.elapsed())
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure> {
+    async fn at_once(&mut self, locks: usize, new_percent: usize) -> Result<Duration, Failure> {
         let began = Instant::now();
         let tasks = (0..locks).map(|lock| {
             let client = self.clients[0].clone();
-            async move { client.lock(&format!("{lock:06}")).await?.await }
+            let name = if lock * new_percent % 100 < new_percent {
+                self.used_names += 1;
+                format!("new-{}", self.used_names)
+            } else {
+                format!("{lock:06}")
+            };
+            async move { client.lock(&name).await?.await }
         });
         tasks.collect::<JoinSet<_>>().join_all().await.into_iter().collect::<Result<(), _>>()?;
         Ok(began.elapsed())

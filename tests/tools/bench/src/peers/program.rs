@@ -6,7 +6,7 @@
 //! | Command | Numbers |
 //! |---|---|
 //! | `connect CLIENTS TTL`, `group MEMBERS` | none |
-//! | `free ROUNDS`, `new-names ROUNDS`, `at-once LOCKS` | the elapsed time |
+//! | `free ROUNDS`, `new-names ROUNDS`, `at-once LOCKS NEW_PERCENT` | the elapsed time |
 //! | `contend RECIPE WORK_MS TIME_MS PERMITS TASKS VARIATION` | the four fields of each [`Grant`] |
 //! | `hold LOCK TTL` | none; connects, and acquires and keeps the numbered lock |
 //!
@@ -120,7 +120,7 @@ impl Peer for Program {
             (Foreign::ClientGo, _) => matches!(work, Work::Handoff | Work::Takeover),
             (Foreign::Curator, Work::Contended(_) | Work::Join(_)) => true,
             (_, Work::Contended(contest)) => contest.recipe == Recipe::Mutex,
-            (_, Work::AtOnce(locks)) => locks <= MAX_LOCKS_AT_ONCE,
+            (_, Work::AtOnce(locks) | Work::AtOnceNew { locks, .. }) => locks <= MAX_LOCKS_AT_ONCE,
             _ => matches!(work, Work::Free | Work::NewNames | Work::Takeover | Work::Restart),
         }
     }
@@ -145,8 +145,8 @@ impl Peer for Program {
         self.request_time(&format!("new-names {rounds}")).await
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure> {
-        self.request_time(&format!("at-once {locks}")).await
+    async fn at_once(&mut self, locks: usize, new_percent: usize) -> Result<Duration, Failure> {
+        self.request_time(&format!("at-once {locks} {new_percent}")).await
     }
 
     async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure> {
