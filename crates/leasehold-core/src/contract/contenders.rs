@@ -1,12 +1,13 @@
 //! A queue's contenders in order, with their attempt ids and modes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::btree_map;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use siphasher::sip::SipHasher24;
 
+use crate::contract::contender_index::ContenderIndex;
 use crate::util::environment::RandomSource;
 
 /// The parts of an entry that determine whether it is granted the lock.
@@ -27,38 +28,60 @@ pub struct Contender {
 /// queues. A backend either maintains this list as a replica or builds it by listing the queue.
 #[derive(Debug, Clone, Default)]
 pub struct Contenders {
-    by_position: BTreeMap<(u64, AttemptId), Mode>,
-    positions: HashMap<AttemptId, u64>,
+    entries: Entries,
     revision: u64,
+}
+
+/// Most queues never get a second entry, so we only build an index when one does.
+#[derive(Debug, Clone, Default)]
+enum Entries {
+    #[default]
+    Empty,
+    One(Contender),
+    /// Any number of entries. A queue that shrinks keeps its index, as it is likely to grow again.
+    Indexed(Box<ContenderIndex>),
 }
 
 impl Contenders {
     /// Returns a queue with a single entry. `order` is used both as the entry's position and as the
     /// queue's revision.
     pub fn single(attempt: AttemptId, order: u64, mode: Mode) -> Self {
-        let mut contenders = Self { revision: order, ..Self::default() };
-        contenders.insert(Contender { attempt, position: order, mode });
-        contenders
+        Self { entries: Entries::One(Contender { attempt, position: order, mode }), revision: order }
     }
 
     /// Adds an entry, replacing any existing entry for the same attempt.
     pub fn insert(&mut self, contender: Contender) {
-        self.remove(contender.attempt);
-        self.positions.insert(contender.attempt, contender.position);
-        self.by_position.insert((contender.position, contender.attempt), contender.mode);
+        match &mut self.entries {
+            Entries::One(other) if other.attempt != contender.attempt => {
+                let mut index = Box::<ContenderIndex>::default();
+                index.insert(*other);
+                index.insert(contender);
+                self.entries = Entries::Indexed(index);
+            }
+            Entries::Empty | Entries::One(_) => self.entries = Entries::One(contender),
+            Entries::Indexed(index) => index.insert(contender),
+        }
     }
 
     /// Removes the entry of `attempt`. Returns `true` if it existed.
     pub fn remove(&mut self, attempt: AttemptId) -> bool {
-        let Some(position) = self.positions.remove(&attempt) else { return false };
-        self.by_position.remove(&(position, attempt)).is_some()
+        match &mut self.entries {
+            Entries::One(only) if only.attempt == attempt => {
+                self.entries = Entries::Empty;
+                true
+            }
+            Entries::Empty | Entries::One(_) => false,
+            Entries::Indexed(index) => index.remove(attempt),
+        }
     }
 
     /// Returns the entry of `attempt`.
     pub fn get(&self, attempt: AttemptId) -> Option<Contender> {
-        let position = *self.positions.get(&attempt)?;
-        let mode = *self.by_position.get(&(position, attempt))?;
-        Some(Contender { attempt, position, mode })
+        match &self.entries {
+            Entries::One(only) if only.attempt == attempt => Some(*only),
+            Entries::Empty | Entries::One(_) => None,
+            Entries::Indexed(index) => index.get(attempt),
+        }
     }
 
     /// Returns the first entry.
@@ -68,26 +91,35 @@ impl Contenders {
 
     /// Returns all entries in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Contender> + '_ {
-        self.by_position.iter().map(as_contender)
+        let (only, indexed) = match &self.entries {
+            Entries::Empty => (None, btree_map::Iter::default()),
+            Entries::One(only) => (Some(*only), btree_map::Iter::default()),
+            Entries::Indexed(index) => (None, index.all()),
+        };
+        only.into_iter().chain(indexed.map(as_contender))
     }
 
     /// Returns the entries ahead of `attempt`, nearest first, or nothing if `attempt` has no entry.
     pub fn ahead_of(&self, attempt: AttemptId) -> impl Iterator<Item = Contender> + '_ {
-        let position = self.positions.get(&attempt).copied();
-        position
-            .into_iter()
-            .flat_map(move |position| self.by_position.range(..(position, attempt)).rev())
-            .map(as_contender)
+        let ahead = match &self.entries {
+            Entries::Empty | Entries::One(_) => None,
+            Entries::Indexed(index) => index.ahead_of(attempt),
+        };
+        ahead.unwrap_or_default().rev().map(as_contender)
     }
 
     /// Returns the number of entries.
     pub fn len(&self) -> usize {
-        self.by_position.len()
+        match &self.entries {
+            Entries::Empty => 0,
+            Entries::One(_) => 1,
+            Entries::Indexed(index) => index.len(),
+        }
     }
 
     /// Returns `true` if there are no entries.
     pub fn is_empty(&self) -> bool {
-        self.by_position.is_empty()
+        self.len() == 0
     }
 
     /// Returns `true` if a new contender with `mode` would be granted access immediately. This is
@@ -124,18 +156,13 @@ fn as_contender((&(position, attempt), &mode): (&(u64, AttemptId), &Mode)) -> Co
 /// If an attempt occurs several times, its last entry wins, as with [`Contenders::insert`].
 impl FromIterator<Contender> for Contenders {
     fn from_iter<T: IntoIterator<Item = Contender>>(entries: T) -> Self {
-        // Build the maps in bulk, because long queues are often listed again.
-        let entries: Vec<Contender> = entries.into_iter().collect();
-        let positions: HashMap<_, _> = entries.iter().map(|entry| (entry.attempt, entry.position)).collect();
-
-        let placed = entries.iter().map(|entry| ((entry.position, entry.attempt), entry.mode));
-        let mut by_position: BTreeMap<_, _> = placed.collect();
-        let has_repeated_attempts = by_position.len() > positions.len();
-        if has_repeated_attempts {
-            by_position.retain(|(position, attempt), _| positions.get(attempt) == Some(position));
-        }
-
-        Self { by_position, positions, revision: 0 }
+        let listed: Vec<Contender> = entries.into_iter().collect();
+        let entries = match listed[..] {
+            [] => Entries::Empty,
+            [only] => Entries::One(only),
+            _ => Entries::Indexed(Box::new(ContenderIndex::from_entries(&listed))),
+        };
+        Self { entries, revision: 0 }
     }
 }
 
@@ -372,6 +399,55 @@ mod tests {
         let collected: Contenders = twice.into_iter().collect();
         assert_eq!(collected.iter().collect::<Vec<_>>(), [twice[3], twice[2]]);
         assert_eq!(collected.get(a), Some(twice[2]));
+    }
+
+    #[test]
+    fn contenders_match_a_sorted_list_after_any_short_sequence_of_changes() {
+        const STEPS: u32 = 4;
+        let attempts = [1, 2, 3].map(|number| AttemptId { session_nonce: 0, number });
+        // Each attempt is inserted at either of two positions, or removed.
+        let changes: Vec<_> = attempts
+            .into_iter()
+            .flat_map(|attempt| [(attempt, Some(10)), (attempt, Some(20)), (attempt, None)])
+            .collect();
+
+        for sequence in 0..changes.len().pow(STEPS) {
+            let mut queue = Contenders::default();
+            let mut list: Vec<Contender> = Vec::new();
+
+            for step in 0..STEPS {
+                let (attempt, position) = changes[sequence / changes.len().pow(step) % changes.len()];
+                let existed = list.iter().any(|entry| entry.attempt == attempt);
+                list.retain(|entry| entry.attempt != attempt);
+
+                if let Some(position) = position {
+                    let contender = Contender { attempt, position, mode: Mode::Exclusive };
+                    queue.insert(contender);
+                    list.push(contender);
+                    list.sort_by_key(|entry| (entry.position, entry.attempt));
+                } else {
+                    let removed = queue.remove(attempt);
+                    assert_eq!(removed, existed);
+                }
+
+                assert_matches_list(&queue, &list, &attempts);
+                assert_matches_list(&list.iter().copied().collect(), &list, &attempts);
+            }
+        }
+    }
+
+    fn assert_matches_list(queue: &Contenders, list: &[Contender], attempts: &[AttemptId]) {
+        assert_eq!(queue.iter().collect::<Vec<_>>(), list);
+        assert_eq!(queue.iter().next_back(), list.last().copied());
+        assert_eq!(queue.len(), list.len());
+        assert_eq!(queue.is_empty(), list.is_empty());
+
+        for &attempt in attempts {
+            let rank = list.iter().position(|entry| entry.attempt == attempt);
+            let ahead = &list[..rank.unwrap_or(0)];
+            assert_eq!(queue.get(attempt), rank.map(|rank| list[rank]));
+            assert!(queue.ahead_of(attempt).eq(ahead.iter().rev().copied()));
+        }
     }
 
     fn queue(modes: &[Mode]) -> Contenders {

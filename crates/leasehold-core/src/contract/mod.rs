@@ -6,6 +6,7 @@ pub(crate) mod backend;
 pub(crate) mod backend_error;
 pub(crate) mod batch;
 pub(crate) mod client_layout;
+mod contender_index;
 pub(crate) mod contenders;
 pub(crate) mod fencing_token;
 pub(crate) mod format;
