@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentDecode, percent_decode_str, utf8_percent_encode};
 use siphasher::sip::SipHasher24;
@@ -245,9 +246,11 @@ pub fn split_names(name: &str) -> Option<(String, &str)> {
 ///
 /// These rules do not apply to a path with a [`ForeignQueueLayout`]. Such a path is taken verbatim
 /// from another client, lies outside the namespace, and always names a queue.
+///
+/// Cloning a path is cheap, because the clones share their text.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyPath {
-    text: String,
+    text: Arc<str>,
     foreign_layout: Option<ForeignQueueLayout>,
 }
 
@@ -267,8 +270,9 @@ impl KeyPath {
             hasher.write(name.as_bytes());
             text += &format!("{:08x}!", hasher.finish() >> 32);
         }
+        text += &escape(name);
 
-        Ok(Self { text: text + &escape(name), foreign_layout: None })
+        Ok(Self { text: text.into(), foreign_layout: None })
     }
 
     /// Returns the path of a queue in another client's layout.
@@ -297,18 +301,18 @@ impl KeyPath {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
 
-        Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
+        Ok(Self { text: path.into(), foreign_layout: Some(layout) })
     }
 
     /// Returns the path of the [format version](crate::backend::check_format) register. It cannot
     /// collide with a name, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
-        Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
+        Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()).into(), foreign_layout: None }
     }
 
     /// Returns the path of the register that stores recent `Once` completion times.
     pub(crate) fn recent_times(namespace: &Namespace) -> Self {
-        Self { text: format!("{}/!times", namespace.as_str()), foreign_layout: None }
+        Self { text: format!("{}/!times", namespace.as_str()).into(), foreign_layout: None }
     }
 
     /// Returns the layout, if the path belongs to another client.
@@ -368,7 +372,7 @@ impl KeyPath {
     /// Returns the unescaped name. For a path in another client's layout, returns the whole path.
     pub fn name(&self) -> String {
         if self.foreign_layout.is_some() {
-            return self.text.clone();
+            return self.as_str().to_owned();
         }
 
         unescape(self.last_segment()).decode_utf8_lossy().into_owned()

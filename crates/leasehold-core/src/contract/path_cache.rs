@@ -45,8 +45,7 @@ impl<T> PathCache<T> {
                 return found;
             }
 
-            // Reusing the slot saves a path copy and a second lookup when a lock is taken
-            // repeatedly.
+            // Reusing the slot saves a second lookup when a lock is taken repeatedly.
             let made = Arc::new(make());
             *slot = Arc::downgrade(&made);
             return made;

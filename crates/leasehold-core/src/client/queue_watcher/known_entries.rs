@@ -13,7 +13,6 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt, abortable, try_join_all};
@@ -57,7 +56,7 @@ pub(super) enum Trigger {
 /// The entries that don't need to be read again, each with its watch.
 pub(super) struct KnownEntries<'a> {
     queue: &'a dyn Queue,
-    path: Arc<KeyPath>,
+    path: KeyPath,
     expected: &'a ExpectedState,
     scope: WatchScope,
     reload_timeout: Duration,
@@ -98,7 +97,7 @@ impl<'a> KnownEntries<'a> {
     ) -> Self {
         Self {
             queue,
-            path: Arc::new(path.clone()),
+            path: path.clone(),
             expected,
             scope,
             reload_timeout,

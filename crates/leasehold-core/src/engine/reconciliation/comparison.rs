@@ -68,7 +68,7 @@ impl Reconciler {
         };
 
         let small = register_waits().filter(|(_, seen)| seen.is_some_and(|seen| large(seen).is_none()));
-        let mut reads: Vec<_> = small.map(|(wait, _)| BatchRead::Register((*wait.path).clone())).collect();
+        let mut reads: Vec<_> = small.map(|(wait, _)| BatchRead::Register(wait.path.clone())).collect();
         reads.extend(plans.iter().flat_map(|(path, plan)| plan.reads(path)));
         let findings = self.read(&reads).await;
 

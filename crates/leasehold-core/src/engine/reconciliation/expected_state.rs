@@ -66,7 +66,7 @@ impl SeenEntry {
 #[derive(Clone)]
 pub(super) struct Wait {
     number: u64,
-    pub(super) path: Arc<KeyPath>,
+    pub(super) path: KeyPath,
     pub(super) awaited: Awaited,
 }
 
@@ -125,7 +125,7 @@ impl ExpectedState {
     }
 
     /// Waits until a round has reloaded `path`, because the caller's view may be outdated.
-    pub(crate) async fn wait_outdated(&self, path: Arc<KeyPath>, awaited: Awaited) {
+    pub(crate) async fn wait_outdated(&self, path: KeyPath, awaited: Awaited) {
         let (wake, woken) = oneshot::channel();
         let _registration = {
             let mut table = self.table.lock();

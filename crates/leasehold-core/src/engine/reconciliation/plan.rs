@@ -72,7 +72,7 @@ impl Planner {
                 Awaited::Entry(seen) => seen,
                 Awaited::ObservedEntry(seen) => {
                     observed
-                        .entry(&*wait.path)
+                        .entry(&wait.path)
                         .or_default()
                         .entry(seen.attempt)
                         .or_default()
@@ -80,7 +80,7 @@ impl Planner {
                     continue;
                 }
                 Awaited::Queue => {
-                    plans.entry(&*wait.path).or_default().outdated.push(wait);
+                    plans.entry(&wait.path).or_default().outdated.push(wait);
                     continue;
                 }
                 Awaited::Register(_) => continue,
@@ -91,8 +91,8 @@ impl Planner {
                 Some(existing) if is_owned && existing.contains(&seen.attempt) => {
                     on_listed.entry(seen.attempt).or_default().push((wait, seen));
                 }
-                Some(_) if is_owned => plans.entry(&*wait.path).or_default().changed.push(wait),
-                _ => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
+                Some(_) if is_owned => plans.entry(&wait.path).or_default().changed.push(wait),
+                _ => plans.entry(&wait.path).or_default().to_compare.push((wait, seen)),
             }
         }
 
@@ -109,7 +109,7 @@ impl Planner {
         let holds = self.holds_to_read(expected, on_listed);
         let observed = self.observed_to_read(observed);
         for (wait, seen) in holds.into_iter().chain(observed) {
-            plans.entry(&*wait.path).or_default().to_compare.push((wait, seen));
+            plans.entry(&wait.path).or_default().to_compare.push((wait, seen));
         }
         plans
     }
