@@ -4,8 +4,8 @@
 //! tools. Unknown fields are preserved, because an entry's writers may run different versions of
 //! leasehold.
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -75,8 +75,10 @@ impl EntryValue {
         let millis = self.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut text = String::with_capacity(USUAL_BYTES + self.payload.len());
         add(&mut text, "host=", self.holder.host.as_bytes());
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "&pid={}&since={millis}", self.holder.pid);
+        text.push_str("&pid=");
+        text.push_str(self.holder.pid.format_into(&mut NumBuffer::new()));
+        text.push_str("&since=");
+        text.push_str(millis.format_into(&mut NumBuffer::new()));
         add(&mut text, "&purpose=", self.holder.purpose.as_bytes());
 
         if !self.payload.is_empty() {
