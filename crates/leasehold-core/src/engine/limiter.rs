@@ -159,7 +159,7 @@ impl ConcurrencyLimiter {
     fn take_slot(&self, lane: Lane) -> Option<Slot<'_>> {
         let now = Instant::now();
         let mut state = self.state.lock();
-        if !state.is_busy() && now - state.busy_at >= IDLE_TIME {
+        if state.size != self.initial_size && !state.is_busy() && now - state.busy_at >= IDLE_TIME {
             state.size = self.initial_size;
         }
 

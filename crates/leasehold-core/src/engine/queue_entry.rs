@@ -103,8 +103,8 @@ impl QueueEntry {
         self.ownership.mark_enqueue_unknown();
     }
 
-    pub(crate) fn mark_granted(&mut self) {
-        self.watch_from = Instant::now() + HOLDER_WATCH_DELAY;
+    pub(crate) fn mark_granted(&mut self, granted_at: Instant) {
+        self.watch_from = granted_at + HOLDER_WATCH_DELAY;
     }
 
     /// Reads the queue and applies the rule.

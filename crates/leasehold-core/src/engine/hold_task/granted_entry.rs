@@ -53,7 +53,7 @@ pub(super) enum ChangeError {
 
 impl GrantedEntry {
     pub(super) fn new(mut own: QueueEntry, value: EntryValue, state: Arc<HoldState>) -> Self {
-        own.mark_granted();
+        own.mark_granted(state.since());
         // An entry's initial version is its order.
         Self { version: own.order, own, value, state }
     }

@@ -92,8 +92,6 @@ pub(crate) struct HoldTask {
     state: Arc<HoldState>,
     commands: mpsc::UnboundedReceiver<HoldCommand>,
     check_with: Option<&'static dyn GrantRule>,
-    /// The time of the grant.
-    since: Instant,
     /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
     end_conditions: EndConditions,
@@ -137,7 +135,7 @@ impl HoldTask {
         };
         let (grant, commands) = Grant::new(state.clone());
 
-        let since = Instant::now();
+        let since = state.since();
         let max_hold_deadline = state.limits().max.and_then(|max| deadline_after(since, max));
         let alert_after = engine.alerts.alerts.as_ref().and_then(|alerts| alerts.threshold());
 
@@ -150,7 +148,6 @@ impl HoldTask {
             entry: GrantedEntry::new(entry, granted.value, state.clone()),
             commands,
             check_with: granted.check_with,
-            since,
             grace: stop_policy.map(Grace::new),
             alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
             _fail_closed: EndOnDrop::open(&engine, &state),
@@ -253,7 +250,7 @@ impl HoldTask {
         self.alert_at = None;
 
         let attempt = self.entry.own.attempt;
-        let held_for = self.since.elapsed();
+        let held_for = self.state.since().elapsed();
         self.state.reporter().held_long(&self.engine.alerts, attempt, self.state.token(), held_for);
     }
 
@@ -276,7 +273,7 @@ impl HoldTask {
     /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
     async fn release(&mut self, reply: Option<ReleaseReply>) {
         let min_hold = if self.state.is_delivered() { self.state.limits().min } else { Duration::ZERO };
-        let min_hold_end = deadline_after(self.since, min_hold);
+        let min_hold_end = deadline_after(self.state.since(), min_hold);
 
         match self.keep_entry_until(min_hold_end).await {
             Ok(()) => self.entry.own.withdraw(&self.engine, reply).await,
