@@ -15,8 +15,6 @@ use crate::client::update_turns::UpdateTurns;
 use crate::contract::backend::Capabilities;
 use crate::contract::key_path::{KeyPath, Namespace};
 use crate::contract::path_cache::PathCache;
-use crate::engine::acquisition::{self, AcquireRequest};
-use crate::engine::hold_task::Grant;
 use crate::engine::queue_places::QueuePlaces;
 use crate::engine::session_manager::ShutdownCommand;
 use crate::engine::{Engine, shutdown};
@@ -169,10 +167,6 @@ impl Coordinator {
     /// Watches a queue until the returned value is dropped.
     pub(crate) fn watch_queue(&self, path: KeyPath, scope: WatchScope) -> QueueStates {
         self.shared.queue_views.subscribe(&self.shared.engine, path, scope)
-    }
-
-    pub(crate) async fn acquire(&self, request: AcquireRequest) -> Result<Option<Grant>, Error> {
-        acquisition::acquire(&self.shared.engine, request).await
     }
 }
 

@@ -12,7 +12,7 @@ use crate::client::held_guard::HeldGuard;
 use crate::client::update_turns::{Activity, ActivityGuard, UpdateTurn};
 use crate::contract::key_path::{KeyKind, KeyPath, NameError};
 use crate::contract::loss::LossReason;
-use crate::engine::acquisition::{AcquireOptions, AcquireRequest};
+use crate::engine::acquisition::{self, AcquireOptions, AcquireRequest};
 use crate::error::{Error, ErrorKind};
 
 /// A name and its kind, bound to a coordinator. Creating a handle doesn't contact the service, and
@@ -102,7 +102,8 @@ impl KeyHandle {
     /// [delivered](HeldGuard::mark_delivered) later. Returns `None` if the lock stayed busy until
     /// the timeout.
     pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
-        let grant = self.coordinator.acquire(self.request(options)?).await?;
+        let acquired = acquisition::spawn(self.coordinator.engine(), self.request(options)?);
+        let grant = acquired.await?;
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
     }
 

@@ -61,8 +61,11 @@ impl Acquisition {
         let span = Span::hold(&self.reporter(), entry.attempt, token);
         let reporter = self.reporter().in_span(&span);
 
-        let state = HoldState::new(&self.engine, reporter, &entry, token, self.options().limits);
-        HoldTask::begin(self.engine.clone(), entry, state, span, granted, self.options().stop_policy.as_ref())
+        let stop_policy = self.options().stop_policy.as_ref();
+        let stop_request = stop_policy.map(|policy| &policy.request);
+        let state =
+            HoldState::new(&self.engine, reporter, &entry, token, self.options().limits, stop_request);
+        HoldTask::begin(self.engine.clone(), entry, state, span, granted, stop_policy)
     }
 
     pub(super) fn reporter(&self) -> Reporter {

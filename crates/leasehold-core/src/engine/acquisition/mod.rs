@@ -74,8 +74,8 @@ use crate::engine::queue_entry::QueueEntry;
 use crate::rules::Decision;
 
 /// Runs an acquisition, from the call to the withdrawal of its last entry.
-async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
-    let mut caller = Caller::new(&acquisition, reply);
+async fn run(acquisition: &Acquisition, reply: oneshot::Sender<AcquireResult>) {
+    let mut caller = Caller::new(acquisition, reply);
 
     // A coordinator has a limited number of places in each queue, so excess callers wait here.
     caller.wait_for_place().await;
@@ -124,13 +124,16 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     }
 }
 
-/// Spawns an acquisition task and waits for its result. Returns `None` if the lock stayed busy
-/// until the timeout.
-pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
+/// Spawns an acquisition task immediately, and returns a future for its result. The result is
+/// `None` if the lock stayed busy until the timeout. Dropping the future cancels the acquisition.
+pub(crate) fn spawn(engine: &Arc<Engine>, request: AcquireRequest) -> impl Future<Output = AcquireResult> {
     let operation = request.options.operation;
     let name = request.name.clone();
 
     let (reply, result) = oneshot::channel();
-    engine.spawn(run(Acquisition::new(engine, request), reply));
-    result.await.unwrap_or_else(|_| Err(caller::driver_gone(engine, operation, name)))
+    let acquisition = Acquisition::new(engine, request);
+    // `run` borrows the acquisition, because a future has room for two copies of each argument.
+    engine.spawn(async move { run(&acquisition, reply).await });
+
+    async move { result.await.unwrap_or_else(|_| Err(caller::driver_gone(engine, operation, name))) }
 }

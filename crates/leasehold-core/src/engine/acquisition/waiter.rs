@@ -44,7 +44,7 @@ use crate::util::environment::Backoff;
 pub(super) struct Waiter<'a> {
     acquisition: &'a Acquisition,
     entry: &'a QueueEntry,
-    value: EntryValue,
+    value: Box<EntryValue>,
     next_state: NextState,
     /// The evidence for the latest decision.
     state_source: StateSource,

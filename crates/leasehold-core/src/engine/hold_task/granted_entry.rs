@@ -31,7 +31,7 @@ use crate::util::environment::Backoff;
 /// A held entry, with its last known content.
 pub(super) struct GrantedEntry {
     pub(super) own: QueueEntry,
-    value: EntryValue,
+    value: Box<EntryValue>,
     /// The entry version that `value` and the mode correspond to.
     version: u64,
     state: Arc<HoldState>,
@@ -52,7 +52,7 @@ pub(super) enum ChangeError {
 }
 
 impl GrantedEntry {
-    pub(super) fn new(mut own: QueueEntry, value: EntryValue, state: Arc<HoldState>) -> Self {
+    pub(super) fn new(mut own: QueueEntry, value: Box<EntryValue>, state: Arc<HoldState>) -> Self {
         own.mark_granted(state.since());
         // An entry's initial version is its order.
         Self { version: own.order, own, value, state }
@@ -87,7 +87,7 @@ impl GrantedEntry {
             self.state.request_release(requester);
         }
 
-        self.value = value;
+        *self.value = value;
         Ok(())
     }
 

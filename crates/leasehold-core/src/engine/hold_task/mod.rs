@@ -80,7 +80,7 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 /// The details of a grant that the acquisition passes on to the hold.
 pub(crate) struct Granted {
     /// The value with which the entry was created.
-    pub(crate) value: EntryValue,
+    pub(crate) value: Box<EntryValue>,
     /// The rule to check the grant with, if it was based on notifications that may be forged.
     pub(crate) check_with: Option<&'static dyn GrantRule>,
 }
@@ -124,15 +124,11 @@ impl HoldTask {
     pub(crate) fn begin(
         engine: Arc<Engine>,
         entry: QueueEntry,
-        state: HoldState,
+        state: Arc<HoldState>,
         span: Span,
         granted: Granted,
         stop_policy: Option<&StopPolicy>,
     ) -> (Grant, Self) {
-        let state = match stop_policy {
-            Some(policy) => Arc::new(state.stopped_by(&policy.request)),
-            None => Arc::new(state),
-        };
         let (grant, commands) = Grant::new(state.clone());
 
         let since = state.since();
