@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::contract::contenders::AttemptId;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::path_cache::PathCache;
+use crate::contract::queue::Queue;
 use crate::engine::Engine;
 use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::engine::queue_entry::QueueEntry;

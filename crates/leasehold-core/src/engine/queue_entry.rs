@@ -34,7 +34,7 @@ use crate::contract::queue::{
     EnqueueStatus, Entry, GrantConfirmation, Queue, QueueScope, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session_deadline::{IgnoredRenewals, Liveness};
-use crate::engine::reconciliation::Ownership;
+use crate::engine::reconciliation::{Ownership, ReconciledQueue};
 use crate::engine::{Engine, LiveSession};
 use crate::observability;
 use crate::rules::{Decision, GrantRule};
@@ -56,7 +56,7 @@ const GRANT_CHECK_DELAY: Duration = Duration::from_millis(500);
 /// The entry of an attempt, which may not exist in the service yet.
 pub(crate) struct QueueEntry {
     pub(crate) live: Arc<LiveSession>,
-    pub(crate) queue: Arc<dyn Queue>,
+    pub(crate) queue: Arc<ReconciledQueue>,
     pub(crate) path: KeyPath,
     pub(crate) attempt: AttemptId,
     pub(crate) mode: Mode,
@@ -84,7 +84,7 @@ impl QueueEntry {
     pub(crate) fn new(live: Arc<LiveSession>, path: &KeyPath, mode: Mode, rule: &dyn GrantRule) -> Self {
         let ownership = live.expected.begin_attempt();
         Self {
-            queue: live.session.queue(path),
+            queue: live.queue(path),
             path: path.clone(),
             live,
             attempt: ownership.attempt(),

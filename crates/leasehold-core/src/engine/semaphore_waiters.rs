@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders};
-use crate::contract::queue::{QueueScope, WatchTarget};
+use crate::contract::queue::{Queue, QueueScope, WatchTarget};
 use crate::engine::queue_entry::QueueEntry;
 use crate::rules::{Decision, GrantRule};
 use crate::util::wait_list::{Place, WaitList};

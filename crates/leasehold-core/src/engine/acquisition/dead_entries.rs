@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::caller::{AttemptEnded, Caller};
 use super::context::Acquisition;
+use crate::contract::queue::Queue;
 use crate::engine::queue_entry::QueueEntry;
 
 /// How often to check for a pending expiry. The check doesn't send a request.

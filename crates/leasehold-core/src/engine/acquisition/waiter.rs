@@ -32,7 +32,7 @@ use super::dead_entries;
 use super::entry::Enqueued;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{Contenders, Mode};
-use crate::contract::queue::{WaitOutcome, WatchTarget};
+use crate::contract::queue::{Queue, WaitOutcome, WatchTarget};
 use crate::engine::entry_value::EntryValue;
 use crate::engine::hold_task::Granted;
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::Mode;
 use crate::contract::loss::LossReason;
-use crate::contract::queue::{Entry, UpdateEntry, UpdateEntryOutcome};
+use crate::contract::queue::{Entry, Queue, UpdateEntry, UpdateEntryOutcome};
 use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::engine::held::HoldState;
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};

@@ -67,7 +67,7 @@ use self::grant::{ChangeReply, HoldCommand, ReleaseReply};
 pub(crate) use self::granted_entry::EntryPatch;
 use self::granted_entry::{ChangeError, GrantedEntry};
 use crate::contract::loss::LossReason;
-use crate::contract::queue::Entry;
+use crate::contract::queue::{Entry, Queue};
 use crate::engine::Engine;
 use crate::engine::entry_value::EntryValue;
 use crate::engine::held::HoldState;

@@ -57,7 +57,7 @@ pub(crate) use self::expected_state::{Awaited, ExpectedState, Ownership, SeenEnt
 use self::plan::Planner;
 pub(crate) use self::round_schedule::period;
 use self::round_schedule::{RoundKind, RoundSchedule};
-pub(crate) use self::session::ReconciledSession;
+pub(crate) use self::session::{ReconciledQueue, ReconciledSession};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::LossReason;
 use crate::contract::queue::EnqueueStatus;
