@@ -125,7 +125,11 @@ pub enum ErrorKind {
 /// get the original error from [`std::error::Error::source`] and downcast it. If you print both
 /// errors, some of the text may appear twice.
 #[derive(Clone)]
-pub struct Error {
+pub struct Error(Box<Inner>);
+
+/// Boxed, because the error would otherwise enlarge the result of every successful call.
+#[derive(Clone)]
+struct Inner {
     kind: ErrorKind,
     operation: &'static str,
     detail: String,
@@ -138,7 +142,8 @@ pub struct Error {
 impl Error {
     /// Creates an error for an operation such as `connect`.
     pub fn new(kind: ErrorKind, operation: &'static str, detail: impl Into<String>) -> Self {
-        Self { kind, operation, detail: detail.into(), name: None, backend: None, loss: None, source: None }
+        let detail = detail.into();
+        Self(Box::new(Inner { kind, operation, detail, name: None, backend: None, loss: None, source: None }))
     }
 
     /// Wraps a backend error and maps its kind to an [`ErrorKind`].
@@ -162,15 +167,17 @@ impl Error {
             BackendErrorKind::Unsupported => ErrorKind::Unsupported,
         };
 
-        let detail = error.to_string();
-        Self { source: Some(error), ..Self::new(kind, operation, detail) }
+        let mut converted = Self::new(kind, operation, error.to_string());
+        converted.0.source = Some(error);
+        converted
     }
 
     /// Creates the error for an operation on a lock that is no longer held.
     pub fn lost(operation: &'static str, loss: impl Into<Loss>) -> Self {
         let loss = loss.into();
-        let error = Self::new(ErrorKind::Lost, operation, loss.to_string());
-        Self { loss: Some(loss), ..error }
+        let mut error = Self::new(ErrorKind::Lost, operation, loss.to_string());
+        error.0.loss = Some(loss);
+        error
     }
 
     /// Creates the error for an attempt that gave up because other contenders were ahead.
@@ -184,46 +191,48 @@ impl Error {
     }
 
     /// Converts the error for a lock that is no longer held into a `Stopped` error.
-    pub(crate) fn into_stopped(self) -> Self {
-        let detail = format!("the lock is no longer held: {}", self.detail);
-        Self { kind: ErrorKind::Stopped, operation: "work", detail, ..self }
+    pub(crate) fn into_stopped(mut self) -> Self {
+        self.0.kind = ErrorKind::Stopped;
+        self.0.operation = "work";
+        self.0.detail = format!("the lock is no longer held: {}", self.0.detail);
+        self
     }
 
     /// Sets the lock name.
     #[must_use]
     pub fn with_name(mut self, name: impl Into<Arc<str>>) -> Self {
-        self.name = Some(name.into());
+        self.0.name = Some(name.into());
         self
     }
 
     pub(crate) fn with_operation(mut self, operation: &'static str) -> Self {
-        self.operation = operation;
+        self.0.operation = operation;
         self
     }
 
     /// Prefixes the detail with the label of the failed member lock.
     pub(crate) fn with_member(mut self, label: &str) -> Self {
-        self.detail = format!("member {}: {}", TruncatedName(label), self.detail);
+        self.0.detail = format!("member {}: {}", TruncatedName(label), self.0.detail);
         self
     }
 
     /// Sets the backend name.
     #[must_use]
     pub fn with_backend(mut self, backend: &'static str) -> Self {
-        self.backend = Some(backend);
+        self.0.backend = Some(backend);
         self
     }
 
     /// Sets the underlying cause.
     #[must_use]
     pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
-        self.source = Some(Arc::new(source));
+        self.0.source = Some(Arc::new(source));
         self
     }
 
     /// Returns the kind of the error.
     pub fn kind(&self) -> ErrorKind {
-        self.kind
+        self.0.kind
     }
 
     /// Returns `true` if the fault may be transient, meaning that the kind is
@@ -235,19 +244,19 @@ impl Error {
     /// A retryable error does not mean that nothing happened. After a `Lost` error, your code may
     /// already have done some or all of its work, so retry only if that work is safe to repeat.
     pub fn is_retryable(&self) -> bool {
-        matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Lost)
+        matches!(self.0.kind, ErrorKind::Unavailable | ErrorKind::Lost)
     }
 
     /// Returns the message without the operation, lock name and backend that `Display` adds.
     pub fn detail(&self) -> &str {
-        &self.detail
+        &self.0.detail
     }
 
     /// Returns the suggested fix, if there is one.
     ///
     /// The same text appears at the end of [`Error::detail`], after a semicolon.
     pub fn remedy(&self) -> Option<&str> {
-        match &self.loss {
+        match &self.0.loss {
             Some(loss) => loss.remedy(),
             None => self.backend_error()?.remedy(),
         }
@@ -259,22 +268,22 @@ impl Error {
     }
 
     fn backend_error(&self) -> Option<&BackendError> {
-        self.source.as_deref()?.downcast_ref()
+        self.0.source.as_deref()?.downcast_ref()
     }
 
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
-        self.detail = detail.into();
+        self.0.detail = detail.into();
         self
     }
 
     /// Returns the lock name.
     pub fn name(&self) -> Option<&str> {
-        self.name.as_deref()
+        self.0.name.as_deref()
     }
 
     /// Returns the backend name.
     pub fn backend(&self) -> Option<&'static str> {
-        self.backend
+        self.0.backend
     }
 
     /// Returns details of how the lock was lost.
@@ -282,31 +291,31 @@ impl Error {
     /// The details are available if the error's kind is [`ErrorKind::Lost`], or if your task was
     /// [stopped](ErrorKind::Stopped) because it lost the lock.
     pub fn loss(&self) -> Option<&Loss> {
-        self.loss.as_ref()
+        self.0.loss.as_ref()
     }
 
     /// Returns the reason for the [loss](Error::loss), if any.
     pub fn loss_reason(&self) -> Option<LossReason> {
-        self.loss.as_ref().map(Loss::reason)
+        self.0.loss.as_ref().map(Loss::reason)
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.operation)?;
-        if let Some(name) = &self.name {
+        write!(f, "{}", self.0.operation)?;
+        if let Some(name) = &self.0.name {
             write!(f, " {}", TruncatedName(name))?;
         }
-        if let Some(backend) = self.backend {
+        if let Some(backend) = self.0.backend {
             write!(f, " on {backend}")?;
         }
-        write!(f, ": {}", escape_text(&self.detail))
+        write!(f, ": {}", escape_text(&self.0.detail))
     }
 }
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Error({:?}: {self}", self.kind)?;
+        write!(f, "Error({:?}: {self}", self.0.kind)?;
 
         let mut source = self.source();
         while let Some(cause) = source {
@@ -321,7 +330,7 @@ impl fmt::Debug for Error {
 impl StdError for Error {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         // Skip a backend error, because its text is already in `detail`.
-        let source = self.source.as_deref()?;
+        let source = self.0.source.as_deref()?;
         match source.downcast_ref::<BackendError>() {
             Some(error) => error.source(),
             None => Some(source),

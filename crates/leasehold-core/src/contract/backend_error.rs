@@ -75,7 +75,10 @@ impl Idempotency {
 /// `Display` prints one line of at most 300 characters. A longer message, such as one that lists
 /// many hosts, is shortened in the middle, but the suggested fix is always kept intact. `Debug`
 /// prints everything.
-pub struct BackendError {
+pub struct BackendError(Box<Inner>);
+
+/// Boxed, because the error would otherwise enlarge the result of every successful request.
+struct Inner {
     kind: BackendErrorKind,
     message: String,
     remedy: Option<String>,
@@ -109,7 +112,7 @@ impl BackendError {
     /// Creates an error. `message` should say which operation failed and why, and must not contain
     /// secrets.
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), remedy: None, source: None }
+        Self(Box::new(Inner { kind, message: message.into(), remedy: None, source: None }))
     }
 
     /// Creates the error for an operation on a session that has ended.
@@ -143,7 +146,7 @@ impl BackendError {
     /// Sets the underlying client error.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
-        self.source = Some(source.into());
+        self.0.source = Some(source.into());
         self
     }
 
@@ -151,8 +154,8 @@ impl BackendError {
     /// message.
     #[must_use]
     pub fn with_remedy(mut self, kind: BackendErrorKind, remedy: &str) -> Self {
-        if self.kind == kind && !remedy.is_empty() {
-            self.remedy = Some(remedy.to_owned());
+        if self.0.kind == kind && !remedy.is_empty() {
+            self.0.remedy = Some(remedy.to_owned());
         }
         self
     }
@@ -160,45 +163,48 @@ impl BackendError {
     /// Attaches a suggested fix to a known connection error, unless the error already has one.
     #[must_use]
     pub(crate) fn with_connect_remedy(mut self) -> Self {
-        let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
-        if self.remedy.is_none() {
-            self.remedy = known.map(|(_, remedy)| (*remedy).to_owned());
+        let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.0.message.contains(words));
+        if self.0.remedy.is_none() {
+            self.0.remedy = known.map(|(_, remedy)| (*remedy).to_owned());
         }
         self
     }
 
     /// Changes the kind to `Unavailable`. Use this when the request was definitely not applied.
     #[must_use]
-    pub(crate) fn into_unavailable(self) -> Self {
-        Self { kind: BackendErrorKind::Unavailable, ..self }
+    pub(crate) fn into_unavailable(mut self) -> Self {
+        self.0.kind = BackendErrorKind::Unavailable;
+        self
     }
 
     /// Returns the full message without the suggested fix.
     pub fn message(&self) -> &str {
-        &self.message
+        &self.0.message
     }
 
     /// Returns a copy of the error without its source. Use this to report the same failure to
     /// several waiters.
     #[must_use]
     pub fn duplicate(&self) -> Self {
-        self.reworded(self.kind, &self.message)
+        self.reworded(self.0.kind, &self.0.message)
     }
 
     /// Returns an error with a new kind and message, keeping the suggested fix but not the source.
     #[must_use]
     pub fn reworded(&self, kind: BackendErrorKind, message: impl Into<String>) -> Self {
-        Self { remedy: self.remedy.clone(), ..Self::new(kind, message) }
+        let mut error = Self::new(kind, message);
+        error.0.remedy.clone_from(&self.0.remedy);
+        error
     }
 
     /// Returns the backend's suggested fix, if there is one.
     pub fn remedy(&self) -> Option<&str> {
-        self.remedy.as_deref()
+        self.0.remedy.as_deref()
     }
 
     /// Returns the text that follows the message.
     fn advice(&self) -> String {
-        match &self.remedy {
+        match &self.0.remedy {
             Some(remedy) => format!("; {}", escape_text(remedy)),
             None => String::new(),
         }
@@ -206,12 +212,12 @@ impl BackendError {
 
     /// Returns the kind of the error.
     pub fn kind(&self) -> BackendErrorKind {
-        self.kind
+        self.0.kind
     }
 
     /// Returns `true` if the same request may succeed later on the same session.
     pub fn is_transient(&self) -> bool {
-        matches!(self.kind, BackendErrorKind::Unavailable | BackendErrorKind::Indeterminate)
+        matches!(self.0.kind, BackendErrorKind::Unavailable | BackendErrorKind::Indeterminate)
     }
 }
 
@@ -221,7 +227,7 @@ impl fmt::Display for BackendError {
         let room = MAX_LINE_CHARS.saturating_sub(advice.chars().count()).max(MIN_MESSAGE_CHARS);
 
         // A server's message can have several lines, which read best as a single sentence.
-        let line = self.message.replace(['\n', '\r', '\t'], " ");
+        let line = self.0.message.replace(['\n', '\r', '\t'], " ");
         write!(f, "{}{advice}", shorten(&escape_text(&line), room))
     }
 }
@@ -248,8 +254,8 @@ fn shorten(text: &str, limit: usize) -> String {
 
 impl fmt::Debug for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "BackendError({:?}: {}{}", self.kind, escape_text(&self.message), self.advice())?;
-        if let Some(source) = &self.source {
+        write!(f, "BackendError({:?}: {}{}", self.0.kind, escape_text(&self.0.message), self.advice())?;
+        if let Some(source) = &self.0.source {
             write!(f, ": {}", escape_text(&source.to_string()))?;
         }
         f.write_str(")")
@@ -258,7 +264,7 @@ impl fmt::Debug for BackendError {
 
 impl StdError for BackendError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.source.as_deref().map(|source| source as _)
+        self.0.source.as_deref().map(|source| source as _)
     }
 }
 

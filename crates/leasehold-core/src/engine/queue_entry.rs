@@ -76,7 +76,7 @@ pub(crate) enum ReleaseOutcome {
     /// The entry was already gone.
     Lost(LossReason),
     /// No confirmation arrived. Contains the service's last error, if any.
-    Unknown(Option<Box<BackendError>>),
+    Unknown(Option<BackendError>),
 }
 
 impl QueueEntry {
@@ -323,7 +323,7 @@ impl QueueEntry {
 
     async fn confirm_removal(
         &self,
-        last_error: &Mutex<Option<Box<BackendError>>>,
+        last_error: &Mutex<Option<BackendError>>,
         failed: &Notify,
     ) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
@@ -346,7 +346,7 @@ impl QueueEntry {
                 _ => {}
             }
 
-            *last_error.lock() = Some(Box::new(error));
+            *last_error.lock() = Some(error);
             failed.notify_one();
             sleep(backoff.next_delay()).await;
         }

@@ -81,9 +81,7 @@ impl Grant {
         match outcome {
             Ok(ReleaseOutcome::Done) => Ok(()),
             Ok(ReleaseOutcome::Lost(reason)) => Err(state.error("release", reason)),
-            Ok(ReleaseOutcome::Unknown(cause)) => {
-                Err(state.unconfirmed_release_error(cause.map(|cause| *cause)))
-            }
+            Ok(ReleaseOutcome::Unknown(cause)) => Err(state.unconfirmed_release_error(cause)),
             // The driver's runtime is gone.
             Err(_) => Err(state.unconfirmed_release_error(None)),
         }
