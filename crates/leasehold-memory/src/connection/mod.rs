@@ -75,7 +75,16 @@ impl Connection {
         T: Send + 'static,
         A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        let response = self.call_with_faults(call_context, apply).await;
+        // Calls that never wait would starve other tasks on this thread.
+        tokio::task::coop::consume_budget().await;
+
+        let fault = self.next_fault(call_context);
+        let response = if fault == Fault::None && self.is_reachable() {
+            self.service.transact(apply)
+        } else {
+            // Boxed, because this future's timers would enlarge every call.
+            Box::pin(self.call_with_fault(call_context.operation, fault, apply)).await
+        };
         self.end_session_if_lost(response)
     }
 
@@ -89,16 +98,16 @@ impl Connection {
         response
     }
 
-    async fn call_with_faults<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
+    async fn call_with_fault<T, A>(
+        &self,
+        operation: Operation,
+        fault: Fault,
+        apply: A,
+    ) -> Result<T, BackendError>
     where
         T: Send + 'static,
         A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        // Calls that never wait would starve other tasks on this thread.
-        tokio::task::coop::consume_budget().await;
-
-        let operation = call_context.operation;
-        let fault = self.next_fault(call_context);
         match fault {
             // `Wake`, `LoseEvent` and `Stale` do not apply to these requests.
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
