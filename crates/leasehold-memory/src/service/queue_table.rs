@@ -1,6 +1,6 @@
 //! The queues of the service.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use crate::service::state::{MAX_VALUE_BYTES, ServiceState, Topic};
 #[derive(Debug, Default, Clone)]
 pub(crate) struct QueueRecord {
     pub(crate) contenders: Contenders,
-    entries: HashMap<AttemptId, EntryRecord>,
+    entries: BTreeMap<AttemptId, EntryRecord>,
 }
 
 #[derive(Debug, Clone)]
