@@ -68,11 +68,12 @@ impl KeyHandle {
         self.path.clone().map_err(|error| self.error(ErrorKind::InvalidName, operation, &error.to_string()))
     }
 
-    /// Builds the request for the engine.
+    /// Builds the request for the engine. It is boxed, because it is moved many times on its way to
+    /// the task.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidName`], or [`ErrorKind::InvalidArgument`] for invalid hold limits.
-    pub(crate) fn request(&self, options: AcquireOptions) -> Result<AcquireRequest, Error> {
+    pub(crate) fn request(&self, options: AcquireOptions) -> Result<Box<AcquireRequest>, Error> {
         let path = self.path(options.operation)?;
         if let Some(reason) = options.limits.invalid_reason() {
             return Err(self.error(ErrorKind::InvalidArgument, options.operation, reason));
@@ -80,7 +81,7 @@ impl KeyHandle {
 
         let may_outlive_guard = !options.limits.min.is_zero() || options.stop_policy.is_some();
         let _keep_alive = if may_outlive_guard { Some(self.coordinator.keep_alive()) } else { None };
-        Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
+        Ok(Box::new(AcquireRequest { name: self.name.clone(), path, options, _keep_alive }))
     }
 
     /// Acquires the lock on behalf of the application.
@@ -88,23 +89,33 @@ impl KeyHandle {
     /// # Errors
     /// Returns [`ErrorKind::Busy`] if the lock stayed busy until the timeout, or any error from the
     /// engine.
-    pub(crate) async fn acquire(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
+    pub(crate) fn acquire(&self, options: AcquireOptions) -> impl Future<Output = Result<HeldGuard, Error>> {
         let operation = options.operation;
-        let Some(guard) = self.acquire_internal(options).await? else {
-            return Err(self.busy_error(operation));
-        };
+        let acquired = self.acquire_internal(options);
 
-        guard.mark_delivered();
-        Ok(guard)
+        async move {
+            let Some(guard) = acquired.await? else { return Err(self.busy_error(operation)) };
+            guard.mark_delivered();
+            Ok(guard)
+        }
     }
 
     /// Acquires the lock as one step of a larger acquisition, to be
     /// [delivered](HeldGuard::mark_delivered) later. Returns `None` if the lock stayed busy until
     /// the timeout.
-    pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
-        let acquired = acquisition::spawn(self.coordinator.engine(), self.request(options)?);
-        let grant = acquired.await?;
-        Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
+    ///
+    /// Nothing happens until the future is polled. The request is only built first so that the
+    /// options, which are large, aren't copied into the future.
+    pub(crate) fn acquire_internal(
+        &self,
+        options: AcquireOptions,
+    ) -> impl Future<Output = Result<Option<HeldGuard>, Error>> {
+        let request = self.request(options);
+
+        async move {
+            let grant = acquisition::spawn(self.coordinator.engine(), request?).await?;
+            Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
+        }
     }
 
     pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, detail: &str) -> Error {

@@ -19,7 +19,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A request, with the engine that serves it. All attempts share this value.
 pub(super) struct Acquisition {
     pub(super) engine: Arc<Engine>,
-    pub(super) request: AcquireRequest,
+    pub(super) request: Box<AcquireRequest>,
     /// The time of the call, if the caller specified a timeout.
     pub(super) called_at: Option<Instant>,
     span: Span,
@@ -27,7 +27,7 @@ pub(super) struct Acquisition {
 
 impl Acquisition {
     /// Creates the acquisition. Call this in the caller's task, so that its span gets a parent.
-    pub(super) fn new(engine: &Arc<Engine>, request: AcquireRequest) -> Self {
+    pub(super) fn new(engine: &Arc<Engine>, request: Box<AcquireRequest>) -> Self {
         let reporter = Reporter::new(request.name.clone(), &request.path, engine.origin());
         let span = Span::acquisition(&reporter, request.options.operation);
 

@@ -126,7 +126,10 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
 
 /// Spawns an acquisition task immediately, and returns a future for its result. The result is
 /// `None` if the lock stayed busy until the timeout. Dropping the future cancels the acquisition.
-pub(crate) fn spawn(engine: &Arc<Engine>, request: AcquireRequest) -> impl Future<Output = AcquireResult> {
+pub(crate) fn spawn(
+    engine: &Arc<Engine>,
+    request: Box<AcquireRequest>,
+) -> impl Future<Output = AcquireResult> {
     let operation = request.options.operation;
     let name = request.name.clone();
 
