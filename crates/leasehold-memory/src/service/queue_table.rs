@@ -1,6 +1,6 @@
 //! The queues of the service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -117,8 +117,6 @@ impl ServiceState {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        self.session(session)?;
-
         let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
         let reason = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
         let owner = self.remove_entry(path, attempt, reason);
@@ -163,7 +161,8 @@ impl ServiceState {
         reason: RemovalReason,
     ) -> Option<u64> {
         let revision = self.next_revision();
-        let queue = self.queues.get_mut(path)?;
+        let btree_map::Entry::Occupied(mut slot) = self.queues.entry(Arc::clone(path)) else { return None };
+        let queue = slot.get_mut();
         let record = queue.entries.remove(&attempt)?;
 
         let before = queue.contenders.revision();
@@ -171,7 +170,7 @@ impl ServiceState {
         queue.contenders.remove(attempt);
         queue.contenders.set_revision(revision);
         if queue.contenders.is_empty() {
-            self.queues.remove(path);
+            slot.remove();
             self.emptied_at = revision;
         }
 
