@@ -51,7 +51,6 @@ mod granted_entry;
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_channel::mpsc;
 use futures_util::future::OptionFuture;
@@ -268,10 +267,12 @@ impl HoldTask {
 
     /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
     async fn release(&mut self, reply: Option<ReleaseReply>) {
-        let min_hold = if self.state.is_delivered() { self.state.limits().min } else { Duration::ZERO };
-        let min_hold_end = deadline_after(self.state.since(), min_hold);
+        let kept = match self.state.min_hold() {
+            Some(min_hold) => self.keep_entry_until(deadline_after(self.state.since(), min_hold)).await,
+            None => Ok(()),
+        };
 
-        match self.keep_entry_until(min_hold_end).await {
+        match kept {
             Ok(()) => self.entry.own.withdraw(&self.engine, reply).await,
             Err(LossReason::ForceReleased) => {
                 // Report to the caller that the minimum hold was cut short.
