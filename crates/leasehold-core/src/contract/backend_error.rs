@@ -294,6 +294,6 @@ mod tests {
     fn tls_handshake_reset_hints_at_the_connection_limit() {
         let message = "the connection ended before it was secured: Connection reset by peer";
         let error = BackendError::new(BackendErrorKind::Unavailable, message).with_connect_remedy();
-        assert!(error.remedy.unwrap().contains("more connections"));
+        assert!(error.remedy().unwrap().contains("more connections"));
     }
 }
