@@ -10,7 +10,7 @@
 //!    busy.
 //! 3. The connection may have broken during the wait, so a request waits for a connection again.
 //! 4. Nothing here has a timeout. Every caller runs in [`Request::run`], which also reports the end
-//!    of the session.
+//!    of the session. Its timeout covers the whole wait for a batch, and then starts again.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -114,6 +114,11 @@ impl<'a> QueueWriter<'a> {
         self.call.send(send_when_connected).await
     }
 
+    /// Lets later calls go ahead. A release shouldn't have to wait for this operation's listings.
+    pub(super) fn end_turn(&mut self) {
+        self.call.end_turn();
+    }
+
     async fn submit(&mut self, write: Write) -> Dispatch<WriteSender> {
         let is_contended = self.reader.last_listing().is_some_and(|listing| listing.contenders.len() > 1);
         if is_contended || !self.reader.can_count() {
@@ -121,7 +126,7 @@ impl<'a> QueueWriter<'a> {
         }
 
         let dispatch = self.call.submit(write).await;
-        if let Dispatch::Answered(_) = dispatch {
+        if self.call.has_waited() {
             self.request.restart_timeout();
         }
         dispatch

@@ -12,9 +12,10 @@ use super::{Batcher, InFlight, MAX_IN_FLIGHT};
 
 /// An operation on a queue, which sends its requests one after another.
 ///
-/// Once a call has waited for a batch, later calls for its queue wait until you drop it. Drop it as
-/// soon as its write has taken effect, and never wait for another call on the same queue while you
-/// have it. Keep polling its futures until you drop them, because other calls may be waiting.
+/// Once a call has waited for a batch, later calls for its queue wait until you drop it or
+/// [end its turn](Self::end_turn). Do that as soon as its write has taken effect, and never wait
+/// for another call on the same queue before then. Keep polling its futures until you drop them,
+/// because other calls may be waiting.
 #[must_use]
 pub struct Call<'a, S: BatchSender> {
     batcher: &'a Arc<Batcher<S>>,
@@ -50,7 +51,8 @@ impl<'a, S: BatchSender> Call<'a, S> {
     /// The write may still be applied, unless its batch hadn't been formed yet.
     pub async fn submit(&mut self, request: S::Request) -> Dispatch<S> {
         let Turn { ticket, .. } = self.take_turn().await;
-        if !ticket.is_first() {
+        let has_queue_to_itself = if self.has_waited { ticket.is_only() } else { ticket.is_first() };
+        if !has_queue_to_itself {
             self.turn = Some(Turn { ticket, in_flight: None });
             return Dispatch::Alone(request);
         }
@@ -103,6 +105,25 @@ impl<'a, S: BatchSender> Call<'a, S> {
             self.turn = Some(Turn { ticket, in_flight: None });
         }
         reply
+    }
+
+    /// Waits until [`Call::send`] would send immediately, so that you can limit that wait.
+    ///
+    /// # Cancel safety
+    /// Dropping the future gives up the call's place among the queue's requests.
+    pub async fn wait_for_turn(&mut self) {
+        self.turn = Some(self.take_turn().await);
+    }
+
+    /// Returns `true` if the call has waited for a batch, and later calls are therefore held back.
+    pub fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Lets later calls go ahead, as if this call had been dropped and started again.
+    pub fn end_turn(&mut self) {
+        self.turn = None;
+        self.has_waited = false;
     }
 
     async fn take_turn(&mut self) -> Turn<'a, S> {

@@ -11,7 +11,7 @@
 //!    *ticket* until it is answered or dropped, and nothing is sent without the queue's turn.
 //! 2. **A batch owns the turns of its requests**, so it has at most one request per queue. Its
 //!    writes share a revision, and two entries in one queue would get the same order.
-//! 3. **A request only waits for a batch if its ticket was the queue's only one and eight others
+//! 3. **A request only waits for a batch if its ticket is the queue's only one and eight others
 //!    are in flight**, counting a batch as one. A session that uses up to eight queues at a time
 //!    therefore never waits, however contended they are.
 //! 4. **A call that has waited for a batch gets the turn back, and keeps it until it ends.**

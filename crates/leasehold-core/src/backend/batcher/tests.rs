@@ -61,6 +61,13 @@ fn saturate(batcher: &Arc<Batcher<Numbers>>) -> Vec<impl Future> {
     (0..MAX_IN_FLIGHT).map(|number| send_immediately(batcher, &format!("busy-{number}"))).collect()
 }
 
+async fn saturate_again(batcher: &Arc<Batcher<Numbers>>) -> Vec<impl Future> {
+    while batcher.state.lock().in_flight > 0 {
+        yield_now().await;
+    }
+    saturate(batcher)
+}
+
 /// Submits a request that must wait.
 fn submit_waiting<'a>(batcher: &'a Arc<Batcher<Numbers>>, queue: &str, request: usize) -> Submitted<'a> {
     let queue = queue.to_owned();
@@ -164,11 +171,13 @@ async fn a_call_that_has_waited_is_not_overtaken_between_its_requests() {
     first.send(|| ready(())).await;
     assert!(is_pending(&mut second));
 
-    assert!(matches!(first.submit(6).await, Dispatch::Alone(6)));
+    // Waiting for another batch would keep the second call waiting too.
+    let _busy = saturate_again(&batcher).await;
+    assert!(matches!(first.submit(6).now_or_never(), Some(Dispatch::Alone(6))));
     first.send(|| ready(())).await;
     assert!(is_pending(&mut second));
 
-    drop(first);
+    first.end_turn();
     assert!(matches!(second.await, Dispatch::Alone(4)));
 }
 

@@ -12,6 +12,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use tokio::sync::OwnedMutexGuard;
+use tokio::task::coop::unconstrained;
 
 use crate::util::sync::Mutex;
 
@@ -34,7 +35,8 @@ impl Tickets {
     pub(super) async fn wait_for_turn(self: &Arc<Self>, queue: &str) -> Ticket {
         let (mut ticket, turn) = self.issue(queue.into());
         if ticket.turn.is_none() {
-            ticket.turn = Some(turn.lock_owned().await);
+            // A task that has used up Tokio's budget would yield without joining the wait list.
+            ticket.turn = Some(unconstrained(turn.lock_owned()).await);
         }
         ticket
     }
@@ -68,6 +70,11 @@ impl Ticket {
     /// Returns `true` if the queue had no other ticket when this one was issued.
     pub(super) fn is_first(&self) -> bool {
         self.is_first
+    }
+
+    /// Returns `true` if the queue has no other ticket now.
+    pub(super) fn is_only(&self) -> bool {
+        self.tickets.lines.lock().get(&self.queue).is_some_and(|line| line.tickets == 1)
     }
 
     /// Lets the queue's next request go ahead.
