@@ -16,13 +16,15 @@ use tokio::time::{Instant, timeout};
 use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
 use crate::connection::txn_batcher::TxnBatcher;
 use crate::connection::{ClientSource, Connection};
+use crate::context::SessionContext;
+use crate::context::key::SessionKey;
+use crate::context::lease::Lease;
 use crate::diagnostics;
-use crate::foreign_reply::make_auth_failure_permanent;
-use crate::queue::key_pool::KeyPool;
-use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
+use crate::error::foreign_reply::make_auth_failure_permanent;
+use crate::keys::key_pool::KeyPool;
+use crate::keys::{Keyspace, MAX_VALUE_BYTES};
 use crate::reader::EtcdReader;
-use crate::session::key::SessionKey;
-use crate::session::{EtcdSession, Lease, SessionContext};
+use crate::session::EtcdSession;
 
 /// The shortest TTL that etcd grants with the default election timeout of 1 s. Requests for a
 /// shorter TTL are rounded up rather than rejected.

@@ -22,7 +22,7 @@ use leasehold_core::backend::{
 use crate::connection::Connection;
 use crate::connection::listing::Listing;
 use crate::error::{Idempotency, corrupt, is_database_full};
-use crate::queue::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
+use crate::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
 use crate::register;
 
 const WHAT: &str = "reading a batch";

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use crate::connection::ClientSource;
 use crate::connection::endpoint::{HasHeader, RequestFailure, ServerConnection};
 use crate::connection::source::Settings;
+use crate::error::unsupported_server::{self, MIN_RANGE_COMPARISON_VERSION};
 use crate::error::{ErrorClass, Idempotency, NO_SPACE_REMEDY, backend_error};
-use crate::unsupported_server::{self, MIN_RANGE_COMPARISON_VERSION};
 
 const WHAT: &str = "checking the members";
 

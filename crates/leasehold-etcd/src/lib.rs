@@ -91,19 +91,18 @@ mod backend;
 mod batch;
 mod config;
 mod connection;
+mod context;
 mod diagnostics;
 mod error;
-mod foreign_reply;
+mod keys;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
 mod queue;
 mod reader;
 mod register;
-mod register_feed;
 mod scheme;
 mod session;
-mod unsupported_server;
 
 pub use backend::EtcdBackend;
 pub use config::EtcdConfig;

@@ -5,8 +5,8 @@
 
 use leasehold_core::backend::{KeyKind, KeyPath, Namespace};
 
+use crate::keys;
 use crate::queue::head_notify::notification;
-use crate::queue::keys;
 
 fn queue() -> KeyPath {
     KeyPath::new(&Namespace::default(), KeyKind::Mutex, "a").expect("a name")
@@ -62,8 +62,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::queue::entry_class::EntryClass;
-    use crate::queue::key_pool::KeySlot;
+    use crate::keys::entry_class::EntryClass;
+    use crate::keys::key_pool::KeySlot;
 
     fn modes() -> impl Strategy<Value = Mode> {
         let permits = (1..=u32::MAX, any::<bool>()).prop_flat_map(|(limit, marked)| {

@@ -9,7 +9,7 @@ use leasehold_core::backend::{
 };
 
 use crate::connection::{Connection, listing};
-use crate::queue::keys::{self, Keyspace, Layout};
+use crate::keys::{self, Keyspace, Layout};
 use crate::{batch, register};
 
 pub(crate) struct EtcdReader {

@@ -2,7 +2,7 @@
 //!
 //! Any key below a shared path counts as an entry, even if the path is wrong and leads to something
 //! like a service registry. A lock client always attaches a lease to its key, puts the key directly
-//! below the path and [names it after that lease](super::keys), so any other key may be data.
+//! below the path and [names it after that lease](crate::keys), so any other key may be data.
 
 use std::iter;
 

@@ -21,9 +21,10 @@ use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
 use crate::connection::txn_batcher::{Batchable, Space};
 use crate::error::{Idempotency, corrupt};
+use crate::keys;
 use crate::queue::head_notify::QueuePosition;
 use crate::queue::head_notify::notification::{self, EntryRef};
-use crate::queue::{EntryKey, EtcdQueue, keys};
+use crate::queue::{EntryKey, EtcdQueue};
 
 pub(crate) const WHAT: &str = "removing an entry";
 

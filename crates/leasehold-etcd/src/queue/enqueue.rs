@@ -39,11 +39,11 @@ use tokio::time::sleep;
 use crate::connection::listing;
 use crate::connection::txn_batcher::{QueueCall, TxnOutcome};
 use crate::error::corrupt;
+use crate::keys::{self, MAX_VALUE_BYTES, entry_class};
+use crate::queue::EtcdQueue;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
-use crate::queue::keys::{self, MAX_VALUE_BYTES};
 use crate::queue::wait_mode::EnqueuePlan;
-use crate::queue::{EtcdQueue, entry_class};
 
 const WHAT: &str = "creating an entry";
 

@@ -11,8 +11,8 @@
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
 use leasehold_core::backend::AttemptId;
 
+use crate::keys::{self, Layout};
 use crate::queue::head_notify::notification::created_at;
-use crate::queue::keys::{self, Layout};
 
 /// The location of an entry.
 pub(crate) struct EntryKey {

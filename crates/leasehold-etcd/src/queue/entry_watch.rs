@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::connection::Connection;
 use crate::connection::watch_mux::KeyRange;
 use crate::error::Idempotency;
-use crate::queue::keys;
+use crate::keys;
 use crate::queue::replica_source::ReplicaContext;
 
 const WHAT: &str = "watching an entry";

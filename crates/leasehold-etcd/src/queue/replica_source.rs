@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connection::watch_mux::{KeyRange, WatchMux};
 use crate::connection::{Connection, listing};
 use crate::error::{Idempotency, corrupt};
-use crate::queue::keys::{self, Layout, StoredEntry};
+use crate::keys::{self, Layout, StoredEntry};
 
 const LISTING: &str = "listing a queue";
 

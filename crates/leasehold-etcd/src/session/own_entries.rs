@@ -4,7 +4,7 @@
 //!
 //! The leader keeps these keys in memory and can list them without reading any values. In the
 //! foreign layout, the key identifies the attempt. Native keys are
-//! [reused](crate::queue::key_pool), however, so after a restore they can hold an earlier entry.
+//! [reused](crate::keys::key_pool), however, so after a restore they can hold an earlier entry.
 //! Reading every key would be too expensive, so we do the following:
 //!
 //! 1. We read a native key on every listing until we find the entry that the pool expects there.
@@ -25,10 +25,10 @@ use leasehold_core::backend::{
 };
 
 use crate::connection::listing;
+use crate::context::SessionContext;
 use crate::error::Idempotency;
-use crate::queue::key_pool::PlacedEntry;
-use crate::queue::keys::{self, Layout};
-use crate::session::SessionContext;
+use crate::keys::key_pool::PlacedEntry;
+use crate::keys::{self, Layout};
 
 const WHAT: &str = "listing the session's entries";
 

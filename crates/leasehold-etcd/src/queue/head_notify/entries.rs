@@ -6,9 +6,9 @@ use leasehold_core::backend::replica::{Waiters, WakeList};
 use leasehold_core::backend::{AttemptId, BackendError, Contender, Mode};
 use tokio::time::Instant;
 
+use crate::keys::StoredEntry;
+use crate::keys::key_pool::KeySlot;
 use crate::queue::head_notify::notification::{EntryRef, HeadNotification};
-use crate::queue::key_pool::KeySlot;
-use crate::queue::keys::StoredEntry;
 
 #[derive(Default)]
 pub(super) struct WaiterTable {

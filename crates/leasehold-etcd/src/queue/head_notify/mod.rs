@@ -70,9 +70,9 @@ use tokio::time::sleep;
 use self::entries::{Predecessor, WaiterTable, WaitingEntry};
 use self::notification::EntryRef;
 use crate::connection::listing;
+use crate::keys::key_pool::KeySlot;
+use crate::keys::{self, Layout};
 use crate::queue::entry_watch;
-use crate::queue::key_pool::KeySlot;
-use crate::queue::keys::{self, Layout};
 use crate::queue::replica_source::ReplicaContext;
 use crate::queue::wait_mode::QueueLoad;
 

@@ -3,8 +3,8 @@
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use leasehold_core::backend::AttemptId;
 
-use crate::queue::key_pool::KeySlot;
-use crate::queue::keys::{Layout, StoredEntry};
+use crate::keys::key_pool::KeySlot;
+use crate::keys::{Layout, StoredEntry};
 
 /// Keeps the notification small.
 const MAX_SUCCESSORS: usize = 16;
@@ -95,7 +95,7 @@ mod tests {
     use leasehold_core::backend::AttemptIds;
 
     use super::*;
-    use crate::queue::entry_class::EntryClass;
+    use crate::keys::entry_class::EntryClass;
 
     #[test]
     fn only_valid_notifications_are_decoded() {

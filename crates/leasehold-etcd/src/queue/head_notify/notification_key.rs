@@ -13,8 +13,8 @@ use super::{HeadWaiters, READ_QUEUE, WaiterTable};
 use crate::connection::listing;
 use crate::connection::watch_mux::KeyRange;
 use crate::error::Idempotency;
+use crate::keys;
 use crate::queue::head_notify::notification::{self, EntryRef, HeadNotification};
-use crate::queue::keys;
 
 const FORWARD_NOTIFICATION: &str = "forwarding a notification";
 const DELETE_KEY: &str = "deleting a notification key";

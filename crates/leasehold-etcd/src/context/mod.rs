@@ -1,16 +1,19 @@
 //! The part of a session that its queues and registers use.
 
+pub(crate) mod key;
+pub(crate) mod lease;
+
 use std::sync::Arc;
 
 use etcd_client::{Compare, Txn, TxnOp};
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 
-use super::key::SessionKey;
-use super::lease::Lease;
+use self::key::SessionKey;
+use self::lease::Lease;
 use crate::connection::Connection;
 use crate::connection::txn_batcher::{Batchable, TxnBatcher, TxnOutcome};
-use crate::queue::key_pool::KeyPool;
-use crate::queue::keys::Keyspace;
+use crate::keys::Keyspace;
+use crate::keys::key_pool::KeyPool;
 
 /// The state shared by a session's queues.
 pub(crate) struct SessionContext {

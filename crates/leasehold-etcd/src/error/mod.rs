@@ -5,6 +5,9 @@
 //! error. Any other status is a [`ForeignReply`], whatever its code. Unless the error is a known
 //! rejection, the request is treated as unanswered.
 
+pub(crate) mod foreign_reply;
+pub(crate) mod unsupported_server;
+
 use std::error::Error as StdError;
 
 use etcd_client::Error;
@@ -12,8 +15,8 @@ pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
+use self::foreign_reply::ForeignReply;
 use crate::connection::endpoint::RequestFailure;
-use crate::foreign_reply::{self, ForeignReply};
 
 /// The prefix of nearly all etcd error messages.
 const ETCD_PREFIX: &str = "etcdserver: ";

@@ -28,7 +28,7 @@ use crate::connection::Connection;
 use crate::connection::listing::{self, PrefixRange};
 use crate::connection::watch_mux::{KeyRange, WatchMux, WatchSubscription};
 use crate::error::corrupt;
-use crate::queue::keys::Keyspace;
+use crate::keys::Keyspace;
 use crate::register;
 
 const WHAT: &str = "reading registers";

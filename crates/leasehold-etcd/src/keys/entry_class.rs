@@ -27,7 +27,7 @@ use std::fmt;
 use etcd_client::{Compare, CompareOp};
 use leasehold_core::backend::{Contenders, Mode};
 
-use crate::queue::keys::{self, Layout};
+use crate::keys::{self, Layout};
 
 /// An upper bound on what an entry asks for. Its text form is the prefix of the entry's key name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

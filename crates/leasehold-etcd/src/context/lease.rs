@@ -56,8 +56,7 @@ use tokio::time::{Instant, sleep};
 use super::key::SessionKey;
 use crate::connection::Connection;
 use crate::connection::keep_alive::KeepAliveReply;
-use crate::error::{Idempotency, corrupt};
-use crate::unsupported_server;
+use crate::error::{Idempotency, corrupt, unsupported_server};
 
 /// An etcd lease.
 #[derive(Debug, Clone, Copy)]

@@ -2,8 +2,8 @@
 //!
 //! In the native layout:
 //!
-//! - An entry is `<path>/<slot>`, a key that the session [reuses](crate::queue::key_pool). The slot
-//!   starts with the entry's [class](crate::queue::entry_class).
+//! - An entry is `<path>/<slot>`, a key that the session [reuses](key_pool). The slot
+//!   starts with the entry's [class](entry_class).
 //! - Its value is the attempt, the mode, a line feed and the caller's value.
 //! - All other keys below the path are ignored.
 //! - A tombstone is `<path>!<attempt>`.
@@ -22,13 +22,16 @@
 //! other. These keys are not reused, so each acquisition makes the lock more expensive until
 //! compaction.
 
+pub(crate) mod entry_class;
+pub(crate) mod key_pool;
+
 use std::fmt::Display;
 
 use etcd_client::{Compare, CompareOp, KeyValue};
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Mode, Namespace};
 
+use self::key_pool::KeySlot;
 use crate::connection::listing::Listing;
-use crate::queue::key_pool::KeySlot;
 
 /// etcd's default request limit of 1.5 MiB, minus room for the rest of the request.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
@@ -282,7 +285,7 @@ mod tests {
     use leasehold_core::backend::{AttemptIds, ClientLayout, ForeignQueueLayout, KeyKind};
 
     use super::*;
-    use crate::queue::entry_class::EntryClass;
+    use crate::keys::entry_class::EntryClass;
 
     const SLOT: KeySlot = KeySlot { class: EntryClass::Exclusive, session: 0x1f, number: 2 };
 

@@ -14,6 +14,8 @@
 //! etcd counts every key in a range, even beyond the request's limit. To list records, we therefore
 //! start with a narrow range of hashes and move on to wider ones only if we need more keys.
 
+pub(crate) mod feed;
+
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPage, KeyPath, Mode, RegisterWrite,
@@ -24,11 +26,11 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::connection::txn_batcher::TxnOutcome;
+use crate::context::SessionContext;
 use crate::error::{Idempotency, corrupt};
+use crate::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
 use crate::queue::head_notify::notification::created_at;
-use crate::queue::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
 use crate::queue::{EntryKey, find_entry, locate_entry, own_entry_key};
-use crate::session::SessionContext;
 
 const WRITE: &str = "writing a register";
 

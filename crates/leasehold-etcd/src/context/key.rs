@@ -15,9 +15,8 @@ use leasehold_core::backend::BackendError;
 
 use crate::connection::Connection;
 use crate::connection::endpoint::ServerConnection;
-use crate::error::corrupt;
-use crate::queue::keys::{self, Keyspace};
-use crate::unsupported_server;
+use crate::error::{corrupt, unsupported_server};
+use crate::keys::{self, Keyspace};
 
 const WHAT: &str = "opening a session";
 

@@ -22,7 +22,7 @@ use std::str::FromStr;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, KeyPath, Mode, OwnEntry};
 
-use crate::queue::entry_class::EntryClass;
+use crate::keys::entry_class::EntryClass;
 
 /// The suffix of an entry key: the class, then `<session>-<number>` in hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
