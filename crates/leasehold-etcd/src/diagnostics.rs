@@ -8,10 +8,10 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding,
 use tokio::time::timeout;
 
 use crate::connection::ClientSource;
-use crate::connection::endpoint::{HasHeader, RequestFailure, ServerConnection};
+use crate::connection::endpoint::{HasHeader, ServerConnection};
 use crate::connection::source::Settings;
 use crate::error::unsupported_server::{self, MIN_RANGE_COMPARISON_VERSION};
-use crate::error::{ErrorClass, Idempotency, NO_SPACE_REMEDY, backend_error};
+use crate::error::{ErrorClass, Idempotency, NO_SPACE_REMEDY, RequestFailure, backend_error};
 
 const WHAT: &str = "checking the members";
 

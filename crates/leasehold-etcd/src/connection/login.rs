@@ -33,8 +33,8 @@ use tonic::codegen::http::{HeaderName, HeaderValue, Request};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
-use crate::connection::endpoint::{RequestFailure, ServerConnection};
-use crate::error::{ErrorClass, Idempotency};
+use crate::connection::endpoint::ServerConnection;
+use crate::error::{ErrorClass, Idempotency, RequestFailure};
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
 

@@ -16,7 +16,6 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
 use self::foreign_reply::ForeignReply;
-use crate::connection::endpoint::RequestFailure;
 
 /// The prefix of nearly all etcd error messages.
 const ETCD_PREFIX: &str = "etcdserver: ";
@@ -187,6 +186,28 @@ impl ErrorClass {
             ErrorClass::Refused(kind) => kind,
             ErrorClass::NoSpace | ErrorClass::Unanswered => idempotency.no_response_kind(),
         }
+    }
+}
+
+/// A classified client error.
+pub(crate) struct RequestFailure {
+    pub(crate) class: ErrorClass,
+    pub(crate) error: Error,
+}
+
+impl From<Error> for RequestFailure {
+    fn from(error: Error) -> Self {
+        Self { class: ErrorClass::of(&error), error }
+    }
+}
+
+impl Clone for RequestFailure {
+    fn clone(&self) -> Self {
+        let error = match &self.error {
+            Error::GRpcStatus(status) => Error::GRpcStatus(status.clone()),
+            other => Error::IoError(std::io::Error::other(other.to_string())),
+        };
+        Self { class: self.class, error }
     }
 }
 
