@@ -5,8 +5,8 @@
 
 use std::collections::HashSet;
 
-use crate::queue::layout::{Child, Directory, Layout, Recipe};
-use crate::queue::listing::Children;
+use crate::layout::listing::Children;
+use crate::layout::{Child, Directory, Layout, Recipe};
 
 /// Every layout that a directory can have.
 const LAYOUTS: [Layout; 8] = [
@@ -81,7 +81,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::queue::layout::NodeName;
+    use crate::layout::NodeName;
 
     fn attempt(id: u128) -> AttemptId {
         format!("{id:032x}").parse().expect("an attempt's text")

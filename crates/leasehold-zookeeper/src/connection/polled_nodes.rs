@@ -23,7 +23,7 @@ use zookeeper_client::{Error, Stat};
 
 use super::Connection;
 use super::watches::{Budget, POLL_INTERVAL, path_bytes};
-use crate::queue::listing::as_unsigned;
+use crate::layout::listing::as_unsigned;
 
 /// The maximum value size for a node that is polled in a batch. Batched reads always fetch the
 /// values, so for a larger node we send a separate request for just its stat.

@@ -18,7 +18,7 @@
 //!    compares the node with what it last saw, so it can't miss a change in between.
 //! 4. A server refuses a client that has seen a newer state than its own, but the new client hasn't
 //!    seen anything. To keep the session's reads from going back in time, the client
-//!    [brings its server up to date](super::CatchUp) before anyone else gets to use it.
+//!    [brings its server up to date](crate::client::CatchUp) before anyone else gets to use it.
 //! 5. Whatever relies on an unbroken connection sees `AuthFailed` as an interruption. Anything that
 //!    keeps watching the states after that has to get them from the [`Connection`] again.
 //! 6. The new client has no watches, so if it is refused too, the credentials are no longer valid
@@ -33,9 +33,10 @@ use futures::{Stream, stream};
 use tokio::time::sleep;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState, StateWatcher};
 
-use super::spawner::connect_on_tokio;
-use super::{CatchUp, Connection, watch_retry};
-use crate::session::extra_client::Dialer;
+use super::{Connection, watch_retry};
+use crate::client::CatchUp;
+use crate::client::extra_client::Dialer;
+use crate::client::spawner::connect_on_tokio;
 
 /// Where the session's next state comes from.
 enum Phase<'a> {

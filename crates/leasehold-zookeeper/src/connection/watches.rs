@@ -42,9 +42,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Client, Error, EventType, OneshotWatcher, SessionState, Stat};
 
-use crate::connection::DisconnectTracker;
-use crate::queue::layout::Layout;
-use crate::queue::listing::{Children, as_unsigned};
+use crate::client::DisconnectTracker;
+use crate::layout::Layout;
+use crate::layout::listing::{Children, as_unsigned};
 
 /// The maximum total length of the paths in a client's one-shot watches.
 const MAX_PATH_BYTES: usize = 96 * 1024;

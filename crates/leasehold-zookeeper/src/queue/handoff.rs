@@ -44,11 +44,12 @@ use std::sync::Arc;
 use futures::try_join;
 use leasehold_core::backend::{AttemptId, BackendError, Contender, Mode, WaitOutcome, WatchTarget};
 
+use crate::client::DisconnectTracker;
+use crate::connection::watch_retry;
 use crate::connection::watches::WatchKind;
-use crate::connection::{DisconnectTracker, watch_retry};
+use crate::layout::NodeName;
+use crate::layout::listing::Listing;
 use crate::queue::ZooKeeperQueue;
-use crate::queue::layout::NodeName;
-use crate::queue::listing::Listing;
 use crate::queue::wait::{WakeReason, entry_changed, list_with_retry};
 
 /// The state of an entry that is waiting for its predecessor.

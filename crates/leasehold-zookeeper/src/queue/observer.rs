@@ -43,7 +43,7 @@ use crate::connection::polled_nodes::{self, Seen};
 use crate::connection::watches::{Budget, Reservation};
 use crate::connection::{Connection, watch_retry};
 use crate::error::{self, Idempotency};
-use crate::queue::layout::{Child, NodeName};
+use crate::layout::{Child, NodeName};
 use crate::queue::reader::QueueReader;
 use crate::queue::wait::queue_changed;
 

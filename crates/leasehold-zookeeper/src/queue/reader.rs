@@ -20,9 +20,10 @@ use leasehold_core::backend::sync::Mutex;
 use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::{Connection, DisconnectTracker, MAX_IN_FLIGHT};
-use crate::queue::layout::{Directory, Layout, NodeName};
-use crate::queue::listing::{Children, Listing};
+use crate::client::DisconnectTracker;
+use crate::connection::{Connection, MAX_IN_FLIGHT};
+use crate::layout::listing::{Children, Listing};
+use crate::layout::{Directory, Layout, NodeName};
 
 pub(super) type ListResult = Result<Arc<Listing>, Error>;
 

@@ -13,10 +13,10 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, UpdateEntry, Updat
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, Stat};
 
 use crate::connection::Request;
+use crate::layout::listing::as_unsigned;
+use crate::layout::{Layout, NodeName};
 use crate::queue::ZooKeeperQueue;
-use crate::queue::enqueue::{commit, incomplete_response_error};
-use crate::queue::layout::{Layout, NodeName};
-use crate::queue::listing::as_unsigned;
+use crate::queue::created_entry::{commit, incomplete_response_error};
 
 pub(crate) async fn update_entry(
     queue: &ZooKeeperQueue,

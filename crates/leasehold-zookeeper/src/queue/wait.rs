@@ -8,8 +8,8 @@ use crate::connection::polled_nodes::{self, Seen};
 use crate::connection::watch_retry::WatchHandle;
 use crate::connection::watches::{Budget, InitialState, NodeEvent, WatchKind};
 use crate::connection::{Connection, session_lost, watch_retry};
-use crate::queue::layout::NodeName;
-use crate::queue::listing::Listing;
+use crate::layout::NodeName;
+use crate::layout::listing::Listing;
 use crate::queue::reader::QueueReader;
 
 /// Why a caller that was waiting for an entry woke up.

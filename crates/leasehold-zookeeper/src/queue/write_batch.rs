@@ -16,8 +16,8 @@
 //!    creation would then add a second entry, so the callers get the error instead.
 //! 6. **A creation either precedes its caller's later requests, or is never sent.** Its status is
 //!    `Unknown` from before it waits, and the batch checks it and passes it to the client under the
-//!    mutex of the [attempt table](super::attempts). A caller that cancels, withdraws the attempt
-//!    or ends the session takes that mutex before it sends anything else.
+//!    mutex of the [attempt table](crate::connection::attempts). A caller that cancels, withdraws
+//!    the attempt or ends the session takes that mutex before it sends anything else.
 
 use std::sync::Arc;
 
@@ -26,11 +26,11 @@ use leasehold_core::backend::batcher::{BatchSender, Batched, Batcher};
 use leasehold_core::backend::{AttemptId, BackendError};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, MultiWriter};
 
-use super::directory_predictor::{Confidence, DirectoryState};
-use super::enqueue::{commit, incomplete_response_error};
-use super::layout::Layout;
+use super::created_entry::{commit, incomplete_response_error};
 use crate::connection::{Connection, Request};
+use crate::directories::predictor::{Confidence, DirectoryState};
 use crate::error;
+use crate::layout::Layout;
 
 /// An upper bound on what an operation takes apart from its path, value and ACL.
 const OPERATION_BYTES: usize = 32;

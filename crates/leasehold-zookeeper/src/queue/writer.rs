@@ -19,12 +19,11 @@ use leasehold_core::backend::BackendError;
 use leasehold_core::backend::batcher::{Call, Dispatch};
 use zookeeper_client::{Error, MultiWriteError};
 
-use super::enqueue::{CreatedEntry, CreationError, commit};
-use super::layout::NodeName;
+use super::created_entry::{CreatedEntry, CreationError, commit};
 use super::reader::QueueReader;
 use super::write_batch::{Creation, Write, WriteBatcher, WriteSender};
-use crate::connection::{Connection, Request, wait_connected};
-use crate::session::cleanup;
+use crate::connection::{Connection, Request, cleanup, wait_connected};
+use crate::layout::NodeName;
 
 /// The writes of one operation. See [`Call`] for how long it may be kept.
 pub(super) struct QueueWriter<'a> {

@@ -29,7 +29,7 @@ use super::directory_watch::DirectoryWatch;
 use super::layout::{RegisterNode, kind_directory};
 use crate::connection::polled_nodes::MAX_VALUE_BYTES;
 use crate::connection::{Connection, Request};
-use crate::queue::listing::as_unsigned;
+use crate::layout::listing::as_unsigned;
 
 const WHAT: &str = "reading registers";
 

@@ -9,7 +9,7 @@ use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Stat, StateWatcher};
 
 use crate::connection::Connection;
-use crate::queue::listing::as_unsigned;
+use crate::layout::listing::as_unsigned;
 
 /// A session's cache is cleared when it reaches this many stamps.
 const MAX_STAMPS: usize = 1024;

@@ -20,7 +20,7 @@ use super::shared_watches::SharedWatches;
 use crate::connection::polled_nodes::{self, Seen};
 use crate::connection::watches::{InitialState, NodeEvent, POLL_INTERVAL, WatchKind};
 use crate::connection::{Connection, watch_retry};
-use crate::queue::listing::as_unsigned;
+use crate::layout::listing::as_unsigned;
 
 /// The outcome of one pass.
 enum Pass {

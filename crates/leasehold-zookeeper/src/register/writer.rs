@@ -10,8 +10,8 @@
 //!    session's own entries, and from the server for any others.
 //! 3. A name can repeat, because a new directory starts its sequence at zero. However, a delayed
 //!    create request is never applied after the enqueue has returned the order
-//!    ([`attempts`](crate::queue::attempts)), and the engine never enqueues an attempt again once
-//!    it is placed. The node therefore can't be recreated between the comparison and the
+//!    ([`attempts`](crate::connection::attempts)), and the engine never enqueues an attempt again
+//!    once it is placed. The node therefore can't be recreated between the comparison and the
 //!    transaction.
 
 use leasehold_core::backend::{
@@ -23,10 +23,10 @@ use super::Registers;
 use super::layout::RegisterNode;
 use super::stamp::Stamp;
 use crate::connection::Request;
-use crate::queue::attempts::CreateStatus;
-use crate::queue::enqueue::{ANY_VERSION, commit, incomplete_response_error};
-use crate::queue::layout::Directory;
-use crate::queue::listing::order;
+use crate::connection::attempts::CreateStatus;
+use crate::layout::Directory;
+use crate::layout::listing::order;
+use crate::queue::created_entry::{ANY_VERSION, commit, incomplete_response_error};
 
 /// The index of the operation that checks the holder's node in a guarded write.
 const HOLDER_CHECK_INDEX: usize = 0;

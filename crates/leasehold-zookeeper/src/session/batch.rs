@@ -3,15 +3,15 @@
 //!
 //! A read is left unanswered if one of its nodes can't be read. A missing entry may have been
 //! replaced by a mode change, and it takes more requests to find out. The same goes for the order
-//! of a queue whose [counter has run out](crate::queue::listing).
+//! of a queue whose [counter has run out](crate::layout::listing).
 
 use leasehold_core::backend::{AttemptId, BackendError, BatchAnswer, BatchRead, KeyPath, VersionedValue};
 use zookeeper_client::{Error, Stat};
 
 use crate::connection::Request;
+use crate::layout::listing::{Children, as_unsigned};
+use crate::layout::{Directory, NodeName};
 use crate::queue::as_entry;
-use crate::queue::layout::{Directory, NodeName};
-use crate::queue::listing::{Children, as_unsigned};
 use crate::register::node_path;
 
 type NodeValue = Result<(Vec<u8>, Stat), Error>;

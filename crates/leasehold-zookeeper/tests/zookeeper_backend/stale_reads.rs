@@ -234,7 +234,7 @@ async fn looking_up_an_unconfirmed_entry_sends_a_transaction_first() {
     }
 }
 
-/// Step 5 of `src/queue/attempts.rs`, for a repeated enqueue and for a withdrawal.
+/// Step 5 of `src/connection/attempts.rs`, for a repeated enqueue and for a withdrawal.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
 async fn an_entry_is_found_even_if_a_sync_overtakes_its_create_request() {

@@ -16,7 +16,7 @@ const CANDIDATES_PER_TICK: u32 = 32;
 /// the session only when the server relays its renewals, twice per tick.
 ///
 /// It therefore takes a later request to prove a renewal. These rules say nothing about whether the
-/// leader has been replaced, which is left to the [tracker](super::renewal_tracker).
+/// leader has been replaced, which is left to the [tracker](super::tracker).
 ///
 /// 1. The later request is sent at least half a tick after the *reply* to the renewal. The relay
 ///    then precedes the request on the same ordered connection to the leader.

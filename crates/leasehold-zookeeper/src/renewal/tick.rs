@@ -20,9 +20,9 @@ use tokio::sync::OnceCell;
 use tokio::time::sleep;
 use zookeeper_client::Error;
 
-use crate::connection::ensemble::ClientSettings;
-use crate::connection::spawner::connect_on_tokio;
-use crate::session::extra_client::Dialer;
+use crate::client::ensemble::ClientSettings;
+use crate::client::extra_client::Dialer;
+use crate::client::spawner::connect_on_tokio;
 
 /// The tick that we assume unless the servers' tick is known to be longer. ZooKeeper's sample
 /// configuration uses 2 s, and its documentation 3 s.

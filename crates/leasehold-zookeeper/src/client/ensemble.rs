@@ -34,10 +34,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::{Client, Connector, Error};
 
 use super::spawner::connect_on_tokio;
-use crate::config::{AuthMethod, Login, ZooKeeperConfig};
+use crate::client::probe;
 #[cfg(feature = "tls")]
-use crate::connection::tls::{SessionCertificates, TlsSettings};
-use crate::diagnostics::probe;
+use crate::client::tls::{SessionCertificates, TlsSettings};
+use crate::config::{AuthMethod, Login, ZooKeeperConfig};
 use crate::error::login_error;
 
 /// The bounds of the silence timeout, after which the client tries another server. We use a fifth
@@ -322,7 +322,7 @@ impl fmt::Display for Server {
 
 impl ClientSettings {
     /// Returns the connect string that the main client uses for the life of the session.
-    pub(super) fn main_connect_string(&self) -> String {
+    pub(crate) fn main_connect_string(&self) -> String {
         let mut entries = Vec::new();
         for server in &self.servers {
             let direct = self.direct_entries(server);

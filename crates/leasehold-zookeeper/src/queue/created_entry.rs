@@ -5,8 +5,8 @@
 use zookeeper_client::{Client, CreateOptions, Error, MultiWriteError, MultiWriteResult, MultiWriter, Stat};
 
 use crate::error;
-use crate::queue::layout::{Layout, NodeName};
-use crate::queue::listing::{Children, Listing};
+use crate::layout::listing::{Children, Listing};
+use crate::layout::{Layout, NodeName};
 
 /// The data version that the server reads as "any version".
 pub(crate) const ANY_VERSION: i32 = -1;

@@ -6,7 +6,7 @@
 //! # The end of the sequence
 //!
 //! 1. Other clients compare sequences as text. After a directory's counter runs out (see
-//!    [`crate::queue::listing`]), this is no longer the creation order.
+//!    [`listing`]), this is no longer the creation order.
 //! 2. Numbers repeat, and two kazoo contenders with the same number both hold the lock.
 //! 3. Negative numbers sort first, so a new contender can overtake the whole queue. Kazoo does not
 //!    even recognise the numbers from -999,999,999 to -1.
@@ -17,6 +17,7 @@
 
 mod curator;
 mod kazoo;
+pub(crate) mod listing;
 mod native;
 mod sequence;
 mod uuid;

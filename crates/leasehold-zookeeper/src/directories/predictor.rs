@@ -3,7 +3,8 @@
 //! Creating just the entry fails if the directory is missing, and creating both fails if it exists.
 //! We could send the two requests together, but Nagle's algorithm would delay the second. Instead,
 //! the session sends whichever one suited its most recent enqueues. A wrong guess costs a round
-//! trip and a failed transaction, and in a [batch](super::write_batch), it fails the others too.
+//! trip and a failed transaction, and in a [batch](crate::queue::write_batch), it fails the others
+//! too.
 
 use leasehold_core::backend::sync::Mutex;
 
@@ -44,7 +45,7 @@ pub(crate) struct DirectoryPredictor(Mutex<Streak>);
 
 impl DirectoryPredictor {
     /// Returns the probable state of the next directory.
-    pub(super) fn predict(&self) -> (DirectoryState, Confidence) {
+    pub(crate) fn predict(&self) -> (DirectoryState, Confidence) {
         let streak = self.0.lock();
         match streak.length {
             ..STREAK_THRESHOLD => (DirectoryState::Existing, Confidence::Low),
@@ -54,7 +55,7 @@ impl DirectoryPredictor {
     }
 
     /// Records the state in which an enqueue found its directory.
-    pub(super) fn record(&self, state: DirectoryState) {
+    pub(crate) fn record(&self, state: DirectoryState) {
         let mut streak = self.0.lock();
         let length = if streak.state == state { streak.length.saturating_add(1) } else { 1 };
         *streak = Streak { state, length };

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error};
 
 use super::spawner::connect_on_tokio;
-use crate::connection::ensemble::{ClientSettings, Server};
+use crate::client::ensemble::{ClientSettings, Server};
 
 /// Asks a server for a session with `ttl`. The request starts immediately, even if the future isn't
 /// polled.

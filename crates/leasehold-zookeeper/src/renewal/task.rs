@@ -20,10 +20,10 @@
 //! 6. The task shuts the session down when the service reports that it has ended, or when the local
 //!    deadline passes. Otherwise the entries of lost locks would keep blocking waiters. The client
 //!    also abandons a session after 7/5 of the TTL without a connection, though the service may
-//!    keep that session until it is [closed](crate::session::extra_client). The task exits when the
+//!    keep that session until it is [closed](crate::client::extra_client). The task exits when the
 //!    session ends.
 //! 7. A restarted server may grant a shorter TTL than the deadline assumes, so every reconnect
-//!    starts a [survey](crate::connection::survey). If it finds a shorter TTL, the deadline moves
+//!    starts a [survey](crate::client::survey). If it finds a shorter TTL, the deadline moves
 //!    earlier and later renewals are ignored. The next session then gets timers that match the new
 //!    TTL.
 //! 8. When a short connection fails, a probe looks for the cause. DNS is probed as soon as the
@@ -45,13 +45,14 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Clock, LossReason,
 use tokio::time::Instant;
 use zookeeper_client::{Client, Error, SessionState};
 
-use crate::connection::survey::granted_ttl;
-use crate::connection::{Connection, NoOp, takeover};
+use crate::client::NoOp;
+use crate::client::extra_client::Dialer;
+use crate::client::survey::granted_ttl;
+use crate::connection::{Connection, takeover};
 use crate::error::{Idempotency, backend_error, login_error};
-use crate::session::extra_client::Dialer;
-use crate::session::renewal_tracker::{RenewalTracker, interval};
-use crate::session::renewal_window::RenewalWindow;
-use crate::session::tick::long_tick_warning;
+use crate::renewal::tick::long_tick_warning;
+use crate::renewal::tracker::{RenewalTracker, interval};
+use crate::renewal::window::RenewalWindow;
 
 const WHAT: &str = "renewal";
 

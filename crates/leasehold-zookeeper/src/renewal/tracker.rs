@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, Timestamp};
 
-use crate::connection::NoOp;
-use crate::session::renewal_window::RenewalWindow;
+use crate::client::NoOp;
+use crate::renewal::window::RenewalWindow;
 
 /// The minimum number of renewals per TTL.
 const RENEWALS_PER_TTL: u32 = 6;

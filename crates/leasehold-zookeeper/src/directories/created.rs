@@ -1,6 +1,6 @@
 //! The queue directories that a backend has created, and when to check each of them.
 //!
-//! The [sweeper](crate::session::sweeper) uses this list to delete the directories that the server
+//! The [sweeper](super::sweeper) uses this list to delete the directories that the server
 //! doesn't get to in time.
 //!
 //! # Implementation

@@ -74,7 +74,7 @@ pub(super) fn parse_name(recipe: Recipe, child: &str) -> Option<NodeName> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::layout::{Directory, Layout};
+    use crate::layout::{Directory, Layout};
     use leasehold_core::backend::{AttemptIds, ClientLayout, KeyPath, Namespace};
 
     /// Names in the format of Curator 5.4.

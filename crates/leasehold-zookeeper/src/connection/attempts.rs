@@ -7,7 +7,8 @@
 //!
 //! 1. Dropping a future does not cancel its request in the client. We therefore set the status to
 //!    `Unknown` **before** handing the create request to the client or to a
-//!    [batch](super::write_batch). Later readers see the status no matter how the enqueue ended.
+//!    [batch](crate::queue::write_batch). Later readers see the status no matter how the enqueue
+//!    ended.
 //! 2. The client gets each create request under the table's mutex, which orders it against
 //!    withdrawals and the end of the session. No create request is sent after either of those.
 //! 3. A create request precedes all of the session's later requests. The client keeps requests in
@@ -18,7 +19,7 @@
 //!    (`SessionMovedException`).
 //! 5. It follows that by the time the leader receives a request from the new connection, it has
 //!    accepted every create request that can ever be applied. A listing sent after a
-//!    [transaction](crate::connection::NoOp) shows them all. A `sync` is not enough, because on
+//!    [transaction](crate::client::NoOp) shows them all. A `sync` is not enough, because on
 //!    the leader it can overtake a create request forwarded by a follower
 //!    (`forward_learner_requests_to_commit_processor_disabled`).
 //!
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
-use crate::queue::layout::{Directory, NodeName};
+use crate::layout::{Directory, NodeName};
 
 /// How many withdrawals to remember. This bounds memory use while far exceeding the number of
 /// enqueues that could still be pending for withdrawn attempts.
@@ -279,7 +280,7 @@ impl AttemptTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::layout::Layout;
+    use crate::layout::Layout;
     use leasehold_core::backend::{AttemptIds, Mode};
 
     fn directory() -> Directory {

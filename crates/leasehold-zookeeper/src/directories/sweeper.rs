@@ -6,7 +6,7 @@
 //! # Implementation
 //!
 //! 1. Each read-write session has a task that works in *rounds*. A round takes the [directories
-//!    that are due](crate::queue::created_directories) in batches. It reads each batch in one
+//!    that are due](crate::directories::created) in batches. It reads each batch in one
 //!    request, and deletes those that have been empty for long enough in one transaction.
 //! 2. **A directory in use is never deleted**, because the leader refuses to delete a node with
 //!    children. Each enqueue also raises the directory's data version, which the deletion checks,
@@ -32,8 +32,8 @@ use tokio::time::{Instant, sleep};
 use zookeeper_client::{Error, MultiWriteError, Stat};
 
 use crate::connection::Connection;
-use crate::queue::created_directories::{CreatedDirectory, Verdict};
-use crate::queue::enqueue::commit;
+use crate::directories::created::{CreatedDirectory, Verdict};
+use crate::queue::created_entry::commit;
 
 /// With the default grace period, this makes the pause between rounds 5 s.
 const ROUNDS_PER_GRACE_PERIOD: u32 = 18;

@@ -15,9 +15,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
-use crate::connection::NoOp;
-use crate::connection::ensemble::{ClientSettings, TLS_PREFIX, silence_timeout};
-use crate::connection::spawner::connect_on_tokio;
+use crate::client::NoOp;
+use crate::client::ensemble::{ClientSettings, TLS_PREFIX, silence_timeout};
+use crate::client::spawner::connect_on_tokio;
 
 /// The effect of dropping an extra client.
 enum OnDrop {

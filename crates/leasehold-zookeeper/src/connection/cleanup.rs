@@ -6,10 +6,11 @@ use std::time::Duration;
 use leasehold_core::backend::AttemptId;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::{NoOp, wait_connected};
+use crate::client::NoOp;
+use crate::connection::attempts::CreateStatus;
+use crate::connection::wait_connected;
 use crate::error;
-use crate::queue::attempts::CreateStatus;
-use crate::queue::layout::{Directory, NodeName};
+use crate::layout::{Directory, NodeName};
 
 /// The delay before retrying a failed deletion.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -6,9 +6,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::connection::ensemble::Ensemble;
+use crate::client::ensemble::Ensemble;
 #[cfg(feature = "tls")]
-use crate::connection::tls::TlsSettings;
+use crate::client::tls::TlsSettings;
 
 /// A real ZooKeeper server sends much less.
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
@@ -22,15 +22,15 @@ pub(crate) async fn is_responsive(ensemble: &Ensemble, endpoint: Endpoint) -> bo
     ServerProbe::new(ensemble, endpoint).send_command("srvr").await.is_ok()
 }
 
-pub(super) struct ServerProbe {
-    pub(super) endpoint: Endpoint,
+pub(crate) struct ServerProbe {
+    pub(crate) endpoint: Endpoint,
     #[cfg(feature = "tls")]
     tls_settings: Option<TlsSettings>,
 }
 
 impl ServerProbe {
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    pub(super) fn new(ensemble: &Ensemble, endpoint: Endpoint) -> Self {
+    pub(crate) fn new(ensemble: &Ensemble, endpoint: Endpoint) -> Self {
         Self {
             endpoint,
             #[cfg(feature = "tls")]
@@ -38,7 +38,7 @@ impl ServerProbe {
         }
     }
 
-    pub(super) async fn send_command(&self, command: &str) -> Result<String, BackendError> {
+    pub(crate) async fn send_command(&self, command: &str) -> Result<String, BackendError> {
         let socket = TcpStream::connect(self.endpoint.address()).await.map_err(no_response_error)?;
 
         #[cfg(feature = "tls")]
@@ -66,7 +66,7 @@ impl ServerProbe {
     }
 }
 
-pub(super) fn no_response_error(why: impl fmt::Display) -> BackendError {
+pub(crate) fn no_response_error(why: impl fmt::Display) -> BackendError {
     BackendError::new(BackendErrorKind::Unavailable, format!("the server did not respond: {why}"))
 }
 

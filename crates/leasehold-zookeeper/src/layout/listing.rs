@@ -17,8 +17,8 @@ use std::collections::HashMap;
 
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders, quoted};
 
-use crate::connection::DisconnectTracker;
-use crate::queue::layout::{Child, Directory, Layout, NodeName};
+use crate::client::DisconnectTracker;
+use crate::layout::{Child, Directory, Layout, NodeName};
 
 /// The parsed children of a queue's directory.
 #[derive(Debug, Clone, Default)]
