@@ -4,8 +4,8 @@
 use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};
 
+use crate::client::root::full_path;
 use crate::config::Sharing;
-use crate::connection::full_path;
 
 /// The data that marks a public ancestor. Such a node's ACL refers to its creator and was not
 /// chosen by an administrator.

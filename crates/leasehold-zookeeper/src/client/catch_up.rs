@@ -23,7 +23,7 @@ use leasehold_core::backend::Namespace;
 use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
-use crate::queue::created_entry::{ANY_VERSION, commit};
+use crate::client::transaction::{ANY_VERSION, commit};
 
 /// A request that changes nothing, but has to reach the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,10 +8,31 @@ pub(crate) mod ensemble;
 pub(crate) mod extra_client;
 mod mute_logs;
 pub(crate) mod probe;
+pub(crate) mod root;
 pub(crate) mod spawner;
 pub(crate) mod survey;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+pub(crate) mod transaction;
+
+use zookeeper_client::{Client, Error, SessionState};
 
 pub(crate) use self::catch_up::{CatchUp, NoOp};
 pub(crate) use self::disconnect_tracker::DisconnectTracker;
+
+pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
+    if client.state() == SessionState::SyncConnected {
+        return Ok(());
+    }
+
+    let mut states = client.state_watcher();
+    loop {
+        match states.peek_state() {
+            SessionState::SyncConnected => return Ok(()),
+            SessionState::AuthFailed => return Err(Error::AuthFailed),
+            SessionState::Expired => return Err(Error::SessionExpired),
+            SessionState::Closed => return Err(Error::ClientClosed),
+            _ => states.changed().await,
+        };
+    }
+}

@@ -6,9 +6,8 @@ use std::time::Duration;
 use leasehold_core::backend::AttemptId;
 use zookeeper_client::{Client, Error};
 
-use crate::client::NoOp;
+use crate::client::{NoOp, wait_connected};
 use crate::connection::attempts::CreateStatus;
-use crate::connection::wait_connected;
 use crate::error;
 use crate::layout::{Directory, NodeName};
 

@@ -9,7 +9,7 @@ use leasehold_core::backend::BackendError;
 use zookeeper_client::{Error, MultiReadResult, MultiReader, Stat};
 
 use super::{MAX_VALUE_BYTES, Request};
-use crate::queue::created_entry::incomplete_response_error;
+use crate::client::transaction::incomplete_response_error;
 
 const VALUES_PER_READ: usize = 64;
 const _: () = assert!(VALUES_PER_READ * MAX_VALUE_BYTES < 64 << 20);

@@ -6,8 +6,9 @@ use std::time::Duration;
 use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff};
 use zookeeper_client::Error;
 
+use crate::client::wait_connected;
 use crate::connection::watches::{InitialState, NodeEvent, RegisteredWatch, Watch, WatchKind};
-use crate::connection::{Connection, session_lost, wait_connected};
+use crate::connection::{Connection, session_lost};
 use crate::error::{self, Idempotency};
 
 /// Returns the backoff to use when a connected server rejects a request.

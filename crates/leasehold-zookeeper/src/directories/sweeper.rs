@@ -31,9 +31,9 @@ use leasehold_core::backend::BackendError;
 use tokio::time::{Instant, sleep};
 use zookeeper_client::{Error, MultiWriteError, Stat};
 
+use crate::client::transaction::commit;
 use crate::connection::Connection;
 use crate::directories::created::{CreatedDirectory, Verdict};
-use crate::queue::created_entry::commit;
 
 /// With the default grace period, this makes the pause between rounds 5 s.
 const ROUNDS_PER_GRACE_PERIOD: u32 = 18;

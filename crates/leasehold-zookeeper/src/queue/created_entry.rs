@@ -1,29 +1,11 @@
-//! Helpers for creating entry nodes and committing transactions.
-//!
-//! All functions pass their request to the client when called, before the future is polled.
+//! The result of creating an entry's node.
 
-use zookeeper_client::{Client, CreateOptions, Error, MultiWriteError, MultiWriteResult, MultiWriter, Stat};
+use zookeeper_client::{Client, CreateOptions, Error, MultiWriteResult, Stat};
 
+use crate::client::transaction::incomplete_response_error;
 use crate::error;
 use crate::layout::listing::{Children, Listing};
 use crate::layout::{Layout, NodeName};
-
-/// The data version that the server reads as "any version".
-pub(crate) const ANY_VERSION: i32 = -1;
-
-/// Commits a transaction. `fill` must add at least one operation.
-pub(crate) fn commit<'a>(
-    client: &'a Client,
-    fill: impl FnOnce(&mut MultiWriter<'a>) -> Result<(), Error>,
-) -> impl Future<Output = Result<Vec<MultiWriteResult>, MultiWriteError>> + Send + 'a {
-    let mut writer = client.new_multi_writer();
-    let reply = match fill(&mut writer) {
-        Ok(()) => Ok(writer.commit()),
-        Err(source) => Err(MultiWriteError::RequestFailed { source }),
-    };
-
-    async move { reply?.await }
-}
 
 /// Why an entry could not be created.
 pub(crate) enum CreationError {
@@ -55,6 +37,9 @@ pub(crate) struct CreatedEntry {
 
 impl CreatedEntry {
     /// Creates a sequential node in the given layout.
+    ///
+    /// The request is passed to the client when you call this function, before the future is
+    /// polled.
     ///
     /// # Errors
     /// Returns `NoNode` if the directory does not exist.
@@ -106,9 +91,4 @@ impl CreatedEntry {
             Some(children.by_sequence())
         }
     }
-}
-
-/// Returns an error that makes a write indeterminate.
-pub(crate) fn incomplete_response_error() -> Error {
-    Error::UnexpectedError("incomplete reply to a transaction".into())
 }

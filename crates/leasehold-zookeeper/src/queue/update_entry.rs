@@ -12,11 +12,11 @@ use futures::TryFutureExt;
 use leasehold_core::backend::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, Stat};
 
+use crate::client::transaction::{commit, incomplete_response_error};
 use crate::connection::Request;
 use crate::layout::listing::as_unsigned;
 use crate::layout::{Layout, NodeName};
 use crate::queue::ZooKeeperQueue;
-use crate::queue::created_entry::{commit, incomplete_response_error};
 
 pub(crate) async fn update_entry(
     queue: &ZooKeeperQueue,

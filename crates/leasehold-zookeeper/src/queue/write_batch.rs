@@ -26,7 +26,7 @@ use leasehold_core::backend::batcher::{BatchSender, Batched, Batcher};
 use leasehold_core::backend::{AttemptId, BackendError};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, MultiWriter};
 
-use super::created_entry::{commit, incomplete_response_error};
+use crate::client::transaction::{commit, incomplete_response_error};
 use crate::connection::{Connection, Request};
 use crate::directories::predictor::{Confidence, DirectoryState};
 use crate::error;

@@ -19,10 +19,12 @@ use leasehold_core::backend::BackendError;
 use leasehold_core::backend::batcher::{Call, Dispatch};
 use zookeeper_client::{Error, MultiWriteError};
 
-use super::created_entry::{CreatedEntry, CreationError, commit};
+use super::created_entry::{CreatedEntry, CreationError};
 use super::reader::QueueReader;
 use super::write_batch::{Creation, Write, WriteBatcher, WriteSender};
-use crate::connection::{Connection, Request, cleanup, wait_connected};
+use crate::client::transaction::commit;
+use crate::client::wait_connected;
+use crate::connection::{Connection, Request, cleanup};
 use crate::layout::NodeName;
 
 /// The writes of one operation. See [`Call`] for how long it may be kept.

@@ -22,11 +22,11 @@ use zookeeper_client::{Acls, CreateMode, Error, MultiWriteError, MultiWriteResul
 use super::Registers;
 use super::layout::RegisterNode;
 use super::stamp::Stamp;
+use crate::client::transaction::{ANY_VERSION, commit, incomplete_response_error};
 use crate::connection::Request;
 use crate::connection::attempts::CreateStatus;
 use crate::layout::Directory;
 use crate::layout::listing::order;
-use crate::queue::created_entry::{ANY_VERSION, commit, incomplete_response_error};
 
 /// The index of the operation that checks the holder's node in a guarded write.
 const HOLDER_CHECK_INDEX: usize = 0;
