@@ -33,7 +33,7 @@ use zookeeper_client::{Error, MultiWriteError, Stat};
 
 use crate::client::transaction::commit;
 use crate::connection::Connection;
-use crate::directories::created::{CreatedDirectory, Verdict};
+use crate::directories::created::{CreatedDirectories, CreatedDirectory, Verdict};
 
 /// With the default grace period, this makes the pause between rounds 5 s.
 const ROUNDS_PER_GRACE_PERIOD: u32 = 18;
@@ -48,24 +48,25 @@ struct UnusedDirectory {
 }
 
 /// Deletes the backend's unused directories until the session ends.
-pub(crate) async fn sweep(connection: Arc<Connection>) {
-    let pause = connection.created_directories.grace_period() / ROUNDS_PER_GRACE_PERIOD;
+pub(crate) async fn sweep(connection: Arc<Connection>, list: Arc<CreatedDirectories>) {
+    let pause = list.grace_period() / ROUNDS_PER_GRACE_PERIOD;
     let mut concurrency = 1;
 
     loop {
         let Some(()) = connection.closing.run_until_cancelled(sleep(pause)).await else { return };
 
         let started = Instant::now();
-        let batches = iter::from_fn(|| connection.created_directories.take_batch(started, &connection.root));
-        stream::iter(batches).for_each_concurrent(concurrency, |batch| sweep_batch(&connection, batch)).await;
+        let batches = iter::from_fn(|| list.take_batch(started, &connection.root));
+        stream::iter(batches)
+            .for_each_concurrent(concurrency, |batch| sweep_batch(&connection, &list, batch))
+            .await;
 
         let is_behind = started.elapsed() > pause;
         concurrency = if is_behind { MAX_CONCURRENT_BATCHES.min(concurrency * 2) } else { 1 };
     }
 }
 
-async fn sweep_batch(connection: &Connection, batch: Vec<CreatedDirectory>) {
-    let list = &connection.created_directories;
+async fn sweep_batch(connection: &Connection, list: &CreatedDirectories, batch: Vec<CreatedDirectory>) {
     let Ok(results) = read(connection, &batch).await else {
         list.put_back(batch);
         return;
