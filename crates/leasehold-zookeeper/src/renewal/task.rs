@@ -41,8 +41,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use leasehold_core::backend::{BackendError, BackendErrorKind, Clock, LossReason, Timestamp};
-use tokio::time::Instant;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Clock, LivenessCell, LossReason, Timestamp};
+use tokio::time::{Instant, sleep_until};
 use zookeeper_client::{Client, Error, SessionState};
 
 use crate::client::NoOp;
@@ -60,159 +60,234 @@ const WHAT: &str = "renewal";
 /// already has the final value.
 pub(crate) async fn keep_renewed(
     connection: Arc<Connection>,
-    mut renewals: RenewalTracker,
+    renewals: RenewalTracker,
     mut learned_tick: Option<BoxFuture<'static, Duration>>,
 ) {
-    let liveness = &*connection.liveness;
-    let ttl = renewals.ttl();
-    // Let a connected client detect a silent server first. It checks eight times per silence
-    // timeout.
-    let touch_delay = |state, interval: Duration| match (state, connection.dialer()) {
-        (SessionState::SyncConnected, Some(dialer)) => {
-            (interval + dialer.silence_timeout() * 5 / 4).max(ttl / 3)
-        }
-        _ => interval,
-    };
-
-    let mut survey = FuturesUnordered::new();
-    let mut probe = FuturesUnordered::new();
-    let mut known_cause: Option<BackendError> = None;
     let mut client_states = connection.states();
-    let mut state = client_states.state();
+    let state = client_states.state();
     let mut states = pin!(takeover::session_states(&connection, client_states));
 
-    let mut renewal: Renewal<NoOp> = None;
-    let mut renew_at = Instant::now();
-    let mut touch: Renewal<Duration> = None;
-    let mut touch_at = Instant::now() + touch_delay(state, renewals.interval());
+    let mut task = RenewalTask::new(&connection, renewals, state);
+    let can_touch = connection.dialer().is_some();
 
-    loop {
-        match state {
-            SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
-            // The session has ended, so the service deletes its entries.
-            SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
-                if state == SessionState::AuthFailed {
-                    liveness.end_after(&reauthentication_error());
-                }
-                connection.shut_down(LossReason::SessionEnded);
-                return;
-            }
-        }
-
-        let interval = renewals.interval();
+    while !task.has_session_ended() {
         tokio::select! {
             biased;
             () = connection.wait_shutdown() => return,
-            reason = liveness.lost() => {
+            reason = connection.liveness.lost() => {
                 connection.shut_down(reason);
                 return;
             }
-            Some(changed) = states.next() => {
-                state = changed;
-                touch_at = Instant::now() + touch_delay(state, interval);
-
-                if state == SessionState::SyncConnected {
-                    renewal = None;
-                    renew_at = Instant::now();
-                    touch = None;
-                    survey.clear();
-                    probe.clear();
-                    known_cause = None;
-
-                    if let Some(Dialer { settings, .. }) = connection.dialer() {
-                        for server in &settings.servers {
-                            survey.push(granted_ttl(settings, server, ttl));
-                        }
-                    }
-                    liveness.mark_reconnected();
-                } else {
-                    liveness.mark_suspect(None);
-                    if let Some(dialer) = connection.dialer().cloned() {
-                        probe.push(dialer.clone().find_dns_failure().boxed());
-                        tokio::spawn(async move { dialer.settings.refresh_certificates().await });
-                    }
-                }
-            }
+            Some(state) = states.next() => task.on_state_changed(state),
             tick = wait_response(&mut learned_tick) => {
                 learned_tick = None;
-                renewals.raise_tick(liveness, tick);
-                if let Some(warning) = long_tick_warning(tick, ttl) {
-                    connection.warnings.send_modify(|warnings| warnings.push(warning));
-                }
-                connection.tick_known.cancel();
+                task.on_tick_learned(tick);
             }
-            (sent_at, outcome) = wait_response(&mut renewal) => {
-                renewal = None;
-                renew_at = Instant::now() + interval;
+            (sent_at, outcome) = wait_response(&mut task.renewal) => task.on_renewal_reply(sent_at, outcome),
+            (sent_at, outcome) = wait_response(&mut task.touch) => task.on_touch_reply(sent_at, outcome),
+            Some(cause) = task.probe.next() => task.on_probe_finished(cause),
+            Some(granted) = task.survey.next() => task.on_ttl_surveyed(granted),
+            () = sleep_until(task.renew_at), if task.renewal.is_none() => task.send_renewal(),
+            () = sleep_until(task.touch_at), if task.touch.is_none() && can_touch => task.send_touch(),
+        }
+    }
 
-                match outcome {
-                    Ok(request) => {
-                        let round_trip = liveness.clock().now().saturating_since(sent_at);
-                        renew_at -= round_trip.min(interval);
-                        touch = None;
-                        touch_at = Instant::now() + touch_delay(state, interval);
-                        renewals.on_renewed(liveness, request, sent_at);
-                    }
-                    Err(error) => renewals.on_failed(liveness, renewal_error(error)),
-                }
+    // The session has ended, so the service deletes its entries.
+    if task.state == SessionState::AuthFailed {
+        connection.liveness.end_after(&reauthentication_error());
+    }
+    connection.shut_down(LossReason::SessionEnded);
+}
+
+/// The requests that are in flight, and the times when the next ones are due.
+struct RenewalTask<'a> {
+    connection: &'a Connection,
+    liveness: &'a LivenessCell,
+    renewals: RenewalTracker,
+    /// The session's state, as last reported by the client or a short connection.
+    state: SessionState,
+    /// A renewal over the client's own connection.
+    renewal: Renewal<NoOp>,
+    renew_at: Instant,
+    /// A renewal over a short connection, which returns the TTL that the server granted.
+    touch: Renewal<Duration>,
+    touch_at: Instant,
+    /// The requests for the TTL that each server grants.
+    survey: FuturesUnordered<BoxFuture<'a, Duration>>,
+    /// The searches for the cause of an outage.
+    probe: FuturesUnordered<BoxFuture<'static, Option<BackendError>>>,
+    known_cause: Option<BackendError>,
+}
+
+impl<'a> RenewalTask<'a> {
+    fn new(connection: &'a Connection, renewals: RenewalTracker, state: SessionState) -> Self {
+        let touch_delay = touch_delay(connection, &renewals, state);
+        Self {
+            connection,
+            liveness: &connection.liveness,
+            renewals,
+            state,
+            renewal: None,
+            renew_at: Instant::now(),
+            touch: None,
+            touch_at: Instant::now() + touch_delay,
+            survey: FuturesUnordered::new(),
+            probe: FuturesUnordered::new(),
+            known_cause: None,
+        }
+    }
+
+    fn has_session_ended(&self) -> bool {
+        match self.state {
+            SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {
+                false
             }
-            (sent_at, outcome) = wait_response(&mut touch) => {
-                touch = None;
-                touch_at = Instant::now() + interval;
+            SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => true,
+        }
+    }
 
-                match outcome {
-                    Ok(granted) => {
-                        renewals.limit_ttl(liveness, granted);
-                        renewals.on_touched(liveness, sent_at);
-                    }
-                    Err(Error::SessionExpired) => {
-                        connection.shut_down(LossReason::SessionEnded);
-                        return;
-                    }
-                    Err(error) => {
-                        if probe.is_empty() && let Some(dialer) = connection.dialer() {
-                            probe.push(dialer.clone().find_cause().boxed());
-                        }
+    fn on_state_changed(&mut self, state: SessionState) {
+        self.state = state;
+        self.reschedule_touch();
 
-                        renewals.on_failed(liveness, login_error(WHAT, error));
-                        if known_cause.is_some() {
-                            liveness.mark_suspect(known_cause.as_ref());
-                        }
-                    }
-                }
-            }
-            Some(cause) = probe.next() => {
-                known_cause = cause;
-                if known_cause.is_some() {
-                    liveness.mark_suspect(known_cause.as_ref());
-                }
-            }
-            Some(granted) = survey.next() => renewals.limit_ttl(liveness, granted),
-            () = tokio::time::sleep_until(renew_at), if renewal.is_none() => {
-                let Ok(client) = connection.client() else { continue };
-                let node = connection.catch_up.node().clone();
+        if state == SessionState::SyncConnected {
+            self.on_reconnected();
+        } else {
+            self.on_disconnected();
+        }
+    }
 
-                let sent_at = liveness.clock().now();
-                if connection.attempts.is_empty() {
-                    renewals.on_idle(sent_at);
-                }
-                let request = renewals.next_request(sent_at);
+    /// See steps 3, 5 and 7.
+    fn on_reconnected(&mut self) {
+        self.renewal = None;
+        self.renew_at = Instant::now();
+        self.touch = None;
+        self.survey.clear();
+        self.probe.clear();
+        self.known_cause = None;
 
-                // The client queues the request while disconnected.
-                let send = async move { (sent_at, request.send(&client, &node).await.map(|()| request)) };
-                renewal = Some(send.boxed());
-            }
-            () = tokio::time::sleep_until(touch_at), if touch.is_none() && connection.dialer().is_some() => {
-                let Ok(client) = connection.client() else { continue };
-                let Some(dialer) = connection.dialer().cloned() else { continue };
-
-                let sent_at = liveness.clock().now();
-                let session = client.session().clone();
-                let no_op = connection.catch_up.no_op();
-                let node = connection.catch_up.node().clone();
-                touch = Some(async move { (sent_at, dialer.touch(session, no_op, &node).await) }.boxed());
+        if let Some(Dialer { settings, .. }) = self.connection.dialer() {
+            for server in &settings.servers {
+                self.survey.push(granted_ttl(settings, server, self.renewals.ttl()).boxed());
             }
         }
+        self.liveness.mark_reconnected();
+    }
+
+    /// See steps 5 and 8.
+    fn on_disconnected(&mut self) {
+        self.liveness.mark_suspect(None);
+        if let Some(dialer) = self.connection.dialer().cloned() {
+            self.probe.push(dialer.clone().find_dns_failure().boxed());
+            tokio::spawn(async move { dialer.settings.refresh_certificates().await });
+        }
+    }
+
+    fn on_tick_learned(&mut self, tick: Duration) {
+        self.renewals.raise_tick(self.liveness, tick);
+        if let Some(warning) = long_tick_warning(tick, self.renewals.ttl()) {
+            self.connection.warnings.send_modify(|warnings| warnings.push(warning));
+        }
+        self.connection.tick_known.cancel();
+    }
+
+    fn on_renewal_reply(&mut self, sent_at: Timestamp, outcome: Result<NoOp, Error>) {
+        let interval = self.renewals.interval();
+        self.renewal = None;
+        self.renew_at = Instant::now() + interval;
+
+        match outcome {
+            Ok(request) => {
+                let round_trip = self.liveness.clock().now().saturating_since(sent_at);
+                self.renew_at -= round_trip.min(interval);
+                self.touch = None;
+                self.reschedule_touch();
+                self.renewals.on_renewed(self.liveness, request, sent_at);
+            }
+            Err(error) => self.renewals.on_failed(self.liveness, renewal_error(error)),
+        }
+    }
+
+    fn on_touch_reply(&mut self, sent_at: Timestamp, outcome: Result<Duration, Error>) {
+        self.touch = None;
+        self.touch_at = Instant::now() + self.renewals.interval();
+
+        match outcome {
+            Ok(granted) => {
+                self.renewals.limit_ttl(self.liveness, granted);
+                self.renewals.on_touched(self.liveness, sent_at);
+            }
+            Err(Error::SessionExpired) => self.state = SessionState::Expired,
+            Err(error) => {
+                if self.probe.is_empty()
+                    && let Some(dialer) = self.connection.dialer()
+                {
+                    self.probe.push(dialer.clone().find_cause().boxed());
+                }
+
+                self.renewals.on_failed(self.liveness, login_error(WHAT, error));
+                self.report_known_cause();
+            }
+        }
+    }
+
+    fn on_probe_finished(&mut self, cause: Option<BackendError>) {
+        self.known_cause = cause;
+        self.report_known_cause();
+    }
+
+    fn on_ttl_surveyed(&mut self, granted: Duration) {
+        self.renewals.limit_ttl(self.liveness, granted);
+    }
+
+    fn send_renewal(&mut self) {
+        let Ok(client) = self.connection.client() else { return };
+        let node = self.connection.catch_up.node().clone();
+
+        let sent_at = self.liveness.clock().now();
+        if self.connection.attempts.is_empty() {
+            self.renewals.on_idle(sent_at);
+        }
+        let request = self.renewals.next_request(sent_at);
+
+        // The client queues the request while disconnected.
+        let send = async move { (sent_at, request.send(&client, &node).await.map(|()| request)) };
+        self.renewal = Some(send.boxed());
+    }
+
+    /// See steps 2 and 3.
+    fn send_touch(&mut self) {
+        let Ok(client) = self.connection.client() else { return };
+        let Some(dialer) = self.connection.dialer().cloned() else { return };
+
+        let sent_at = self.liveness.clock().now();
+        let session = client.session().clone();
+        let no_op = self.connection.catch_up.no_op();
+        let node = self.connection.catch_up.node().clone();
+        self.touch = Some(async move { (sent_at, dialer.touch(session, no_op, &node).await) }.boxed());
+    }
+
+    fn reschedule_touch(&mut self) {
+        self.touch_at = Instant::now() + touch_delay(self.connection, &self.renewals, self.state);
+    }
+
+    fn report_known_cause(&self) {
+        if self.known_cause.is_some() {
+            self.liveness.mark_suspect(self.known_cause.as_ref());
+        }
+    }
+}
+
+/// Returns how long to wait before opening a short connection.
+fn touch_delay(connection: &Connection, renewals: &RenewalTracker, state: SessionState) -> Duration {
+    let interval = renewals.interval();
+    match (state, connection.dialer()) {
+        // Let a connected client detect a silent server first. It checks eight times per silence
+        // timeout.
+        (SessionState::SyncConnected, Some(dialer)) => {
+            (interval + dialer.silence_timeout() * 5 / 4).max(renewals.ttl() / 3)
+        }
+        _ => interval,
     }
 }
 
