@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""Checks that no import cycle spans more than five files and no core import points up a layer.
+"""Checks that no import cycle spans more than five files and no import points up a layer.
 
-The table in the core's lib.rs defines the layers and their order. A path counts as an import of
-the file that defines the item, even through a re-export. Comments and tests are ignored.
+The core and the etcd and ZooKeeper backends have layers. These are a crate's top-level modules,
+which must not import each other in a loop, and the table in its lib.rs defines their order.
+
+A path counts as an import of the file that defines the item, even through a re-export. Comments
+and tests are ignored.
 Method calls go undetected, since `coordinator.mutex(..)` works without importing `recipes`.
 
 Also checks that the CLI's `supervise` folder doesn't import any subcommand, and that backends only
@@ -13,8 +16,9 @@ import re
 import sys
 from pathlib import Path
 
-SOURCES = Path(__file__).resolve().parents[2] / "crates/leasehold-core/src"
-SUPERVISE = SOURCES.parents[2] / "leasehold-cli/src/supervise"
+CRATES = Path(__file__).resolve().parents[2] / "crates"
+LAYERED = ("leasehold-core", "leasehold-etcd", "leasehold-zookeeper")
+SUPERVISE = CRATES / "leasehold-cli/src/supervise"
 BELOW_SUPERVISE = {"exit", "output"}
 NOT_BACKENDS = {"leasehold", "leasehold-cli", "leasehold-core", "leasehold-testkit"}
 MAX_CYCLE = 5
@@ -91,20 +95,36 @@ def named_kinds(crate):
             yield from ((module, kind) for kind in set(re.findall(r"KeyKind::[A-Z][a-z]\w*", code)))
 
 
-def main():
-    layers = re.findall(r"(?m)^//! \| `(\w+)` \|", (SOURCES / "lib.rs").read_text())
-    imports = read_imports(SOURCES)
-    if unknown := {module[0] for module in imports} - set(layers):
-        sys.exit(f"missing in the table of layers in lib.rs: {', '.join(sorted(unknown))}")
+def layer_problems(crate):
+    """Yields the ways in which a crate's imports contradict the table of layers in its lib.rs."""
+    sources = CRATES / crate / "src"
+    imports = read_imports(sources)
+    top_level = {module[0]: set() for module in imports}
+    for module, targets in imports.items():
+        top_level[module[0]] |= {target[0] for target in targets}
 
+    for cycle in cycles_in(top_level):
+        if len(cycle) > 1:
+            yield f"{crate}: {', '.join(sorted(cycle))} import each other"
+
+    section = (sources / "lib.rs").read_text().partition("//! # Layers\n")[2].partition("//! # ")[0]
+    layers = re.findall(r"(?m)^//! \| `(\w+)` \|", section)
+    if stale := set(layers) - set(top_level):
+        yield f"{crate}: in the table of layers in lib.rs, but not a module: {', '.join(sorted(stale))}"
+    if unknown := set(top_level) - set(layers):
+        yield f"{crate}: missing in the table of layers in lib.rs: {', '.join(sorted(unknown))}"
+        return
+
+    for module, targets in imports.items():
+        for target in targets:
+            if layers.index(target[0]) > layers.index(module[0]):
+                yield f"{crate}: {'::'.join(module)} imports {'::'.join(target)}, which is in a higher layer"
+
+
+def main():
     name = "::".join
-    problems = [
-        f"{name(module)} imports {name(target)}, which is in a higher layer"
-        for module, targets in imports.items()
-        for target in targets
-        if layers.index(target[0]) > layers.index(module[0])
-    ]
-    crates = sorted(SOURCES.parents[1].iterdir())
+    crates = sorted(CRATES.iterdir())
+    problems = [problem for crate in LAYERED for problem in layer_problems(crate)]
     cycles = [(crate.name, cycle) for crate in crates for cycle in cycles_in(read_imports(crate / "src"))]
     problems += [
         f"{len(cycle)} files of {crate} import each other: {', '.join(sorted(map(name, cycle)))}"

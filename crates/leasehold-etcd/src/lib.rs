@@ -84,6 +84,27 @@
 //!   number of keys and the recently written ones verifies that no event was lost.
 //! - The backend renews each session three times per TTL. To do so, it sends a keep-alive message
 //!   and reads the session key.
+//!
+//! # Layers
+//!
+//! If you want to read the source, this is how it is organised. Each layer is a directory or a file
+//! under `src`, and may import only from the layers listed above it.
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | `config` | [`EtcdConfig`] |
+//! | `error` | what a client error implies about its request; unsupported servers |
+//! | `connection` | endpoints, authentication, failover, listings, batched transactions, watches |
+//! | `keys` | the layout of keys and values, and the pool of reusable keys |
+//! | `context` | what a session's queues and registers share, including its lease and its key |
+//! | `queue` | adding and deleting entries, and waiting for changes |
+//! | `register` | reading, writing and following registers |
+//! | `batch` | reads that share a transaction |
+//! | `reader` | reads that don't require a lease |
+//! | `session` | the `Session` implementation, and the listing of its own entries |
+//! | `diagnostics` | status reports for the cluster's members |
+//! | `backend` | [`EtcdBackend`], which opens sessions |
+//! | `scheme` | [`EtcdScheme`], which creates a backend from a URL |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
