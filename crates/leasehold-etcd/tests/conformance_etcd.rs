@@ -24,5 +24,5 @@ fn main() -> std::process::ExitCode {
         Arc::new(EtcdTestService::start(connect).await)
     }
 
-    leasehold_testkit::conformance::main(&connect(Access::new(["127.0.0.1:1"])), etcd)
+    leasehold_fixtures::profiles::ETCD.main(&connect(Access::new(["127.0.0.1:1"])), etcd, &[])
 }

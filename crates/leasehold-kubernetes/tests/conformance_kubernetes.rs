@@ -12,5 +12,10 @@ fn main() -> std::process::ExitCode {
 
     // This backend only supplies the capabilities and never connects.
     let backend = KubernetesBackend::new(KubernetesConfig::new("unused")).expect("a valid namespace");
-    leasehold_testkit::conformance::main_ignored(&backend, service::kubernetes, &[], "needs kube-apiserver")
+    leasehold_fixtures::profiles::KUBERNETES.main_ignored(
+        &backend,
+        service::kubernetes,
+        &[],
+        "needs kube-apiserver",
+    )
 }

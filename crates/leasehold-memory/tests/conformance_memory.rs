@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use leasehold_testkit::conformance::{Profile, Sample};
 use leasehold_testkit::contract::{MemoryTestService, TestService};
 
 async fn memory() -> Arc<dyn TestService> {
@@ -10,5 +11,7 @@ async fn memory() -> Arc<dyn TestService> {
 }
 
 fn main() -> ExitCode {
-    leasehold_testkit::conformance::main(&MemoryTestService::new().backend(), memory)
+    // The skip reasons come from the test service.
+    let profile = Profile { sample: Sample::Everything, ..Profile::default() };
+    profile.main(&MemoryTestService::new().backend(), memory, &[])
 }

@@ -9,5 +9,9 @@ use leasehold_fixtures::needs_linux as main;
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {
     // This backend only supplies the capabilities and never connects.
-    leasehold_testkit::conformance::main(&service::connect("127.0.0.1:1"), || service::postgres(None))
+    leasehold_fixtures::profiles::POSTGRES.main(
+        &service::connect("127.0.0.1:1"),
+        || service::postgres(None),
+        &[],
+    )
 }

@@ -23,7 +23,7 @@ fn main() -> std::process::ExitCode {
 
     // This backend only supplies the capabilities and never connects.
     let backend = service::connect("127.0.0.1:1");
-    leasehold_testkit::conformance::main_ignored(
+    leasehold_fixtures::profiles::POSTGRES.main_ignored(
         &backend,
         || service::postgres(Some(pool_mode())),
         &[Limitation::Polling],

@@ -35,5 +35,5 @@ fn main() -> std::process::ExitCode {
         "operators::the_error_stays_short_when_many_hosts_are_unreachable",
     ];
     let limitations = need_several_hosts.map(|case| Limitation::Other { case, reason: ONE_HOST });
-    leasehold_testkit::conformance::main_except(&connect(Access::new(["127.0.0.1:1"])), redis, &limitations)
+    leasehold_fixtures::profiles::REDIS.main(&connect(Access::new(["127.0.0.1:1"])), redis, &limitations)
 }

@@ -26,7 +26,7 @@ fn main() -> std::process::ExitCode {
         Arc::new(RedisTestService::start_cluster(connect).await)
     }
 
-    leasehold_testkit::conformance::main_ignored(
+    leasehold_fixtures::profiles::REDIS.main_ignored(
         &connect(Access::new(["127.0.0.1:1"]), &[]),
         cluster,
         &[],

@@ -19,7 +19,11 @@ use tempfile::TempDir;
 
 fn main() -> ExitCode {
     // This backend only supplies the capabilities and never opens its file.
-    leasehold_testkit::conformance::main(&SqliteBackend::new("unused.db").expect("a valid path"), sqlite)
+    leasehold_fixtures::profiles::SQLITE.main(
+        &SqliteBackend::new("unused.db").expect("a valid path"),
+        sqlite,
+        &[],
+    )
 }
 
 /// Triggers that refuse new rows with SQLite's error for a full disk, because the table `full` has

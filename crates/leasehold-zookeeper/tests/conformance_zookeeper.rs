@@ -26,5 +26,5 @@ fn main() -> std::process::ExitCode {
         Arc::new(ZooKeeperBackend::new(config).expect("a sound configuration"))
     }
 
-    leasehold_testkit::conformance::main(&connect(Access::new(["127.0.0.1:1"])), zookeeper)
+    leasehold_fixtures::profiles::ZOOKEEPER.main(&connect(Access::new(["127.0.0.1:1"])), zookeeper, &[])
 }

@@ -2,14 +2,16 @@
 
 use std::fmt::Write;
 
-use super::table::{behaviours, find_reason, reasons, row};
+use super::skip_reasons::{SkipReasons, find_or_common};
+use super::table::{behaviours, row};
 
 /// Returns a Markdown table showing which behaviours are verified for each backend in `backends`.
 ///
+/// `reasons_of` returns a backend's own skip reasons.
+///
 /// This function doesn't read any test results. To confirm that the table is accurate, check that
 /// the [`BehaviourTable`](super::BehaviourTable) for a full run reports no errors.
-pub fn document(backends: &[String]) -> String {
-    let reasons = reasons();
+pub fn document(backends: &[String], reasons_of: fn(&str) -> SkipReasons) -> String {
     let mut notes: Vec<&str> = Vec::new();
 
     let mut text = format!("| # | behaviour | {} |\n", backends.join(" | "));
@@ -18,10 +20,10 @@ pub fn document(backends: &[String]) -> String {
 
     for (number, what) in behaviours() {
         let cells = backends.iter().map(|backend| {
-            let Some((_, _, reason)) = find_reason(&reasons, number, backend) else {
+            let Some(reason) = find_or_common(reasons_of(backend), number) else {
                 return "yes".to_owned();
             };
-            let place = notes.iter().position(|note| note == reason).unwrap_or_else(|| {
+            let place = notes.iter().position(|note| *note == reason).unwrap_or_else(|| {
                 notes.push(reason);
                 notes.len() - 1
             });
@@ -43,8 +45,13 @@ mod tests {
 
     #[test]
     fn unproven_behaviours_share_one_footnote_per_reason() {
-        let text = document(&["memory".into(), "redis".into()]);
-        assert!(text.contains("| # | behaviour | memory | redis |\n|---|---|---|---|\n"), "{text}");
+        fn reasons_of(backend: &str) -> SkipReasons {
+            if backend == "one" { &[(67..=68, "it has no stream")] } else { &[] }
+        }
+
+        let text = document(&["one".into(), "two".into()], reasons_of);
+
+        assert!(text.contains("| # | behaviour | one | two |\n|---|---|---|---|\n"), "{text}");
         assert!(text.contains("| 1 | only one of many contenders holds the lock | yes | yes |\n"), "{text}");
         let number = |row: &str| text.lines().find(|line| line.starts_with(row)).unwrap().to_owned();
         assert!(number("| 67 |").ends_with(") | yes |"), "{text}");

@@ -24,16 +24,16 @@
 //!
 //! * The case belongs to the [mutex suite](crate::mutex), which also tests other recipes, and
 //!   doesn't apply to the recipe being tested.
-//! * The combination of case and recipe was left out to save time. On a real service, each mutex
-//!   case runs with the mutex and at most *one* other recipe, chosen in rotation. Set
-//!   `LEASEHOLD_NIGHTLY=1` to run every combination. On the memory backend, every combination
-//!   always runs.
+//! * The combination of case and recipe was left out to save time. Each mutex case runs with the
+//!   mutex and at most *one* other recipe, chosen in rotation. Set `LEASEHOLD_NIGHTLY=1` to run
+//!   every combination.
 //! * You passed a [`Limitation`] to [`main_except`], for example because your backend polls for
 //!   changes. Limitations can skip cases in the [`operators`](crate::operators) and
-//!   [`costs`](crate::costs) suites only, and never a case that tests a safety guarantee. For the
-//!   built-in backends, cases in those two suites are also skipped if `reasons.tsv` exempts the
-//!   backend from the behaviour they test.
-//! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
+//!   [`costs`](crate::costs) suites only, and never a case that tests a safety guarantee.
+//! * The case is in one of those two suites and needs something that a
+//!   [`MemoryTestService`](crate::contract::MemoryTestService) doesn't have, such as a network or
+//!   passwords. The service reports this when the case starts.
+//! * The case needs a fast server, so it runs only with `LEASEHOLD_NIGHTLY=1`.
 //! * The test file calls [`main_ignored`], so its cases run only with `LEASEHOLD_NIGHTLY=1`.
 //!
 //! Passing `--include-ignored` selects the same cases as `LEASEHOLD_NIGHTLY=1`. Cases that don't
@@ -76,7 +76,9 @@ mod limitation;
 #[doc(hidden)]
 pub mod lines;
 mod plan;
+mod profile;
 mod record;
+mod skip_reasons;
 mod table;
 
 use std::collections::HashSet;
@@ -94,11 +96,17 @@ pub(crate) use case::{Case, body};
 #[doc(hidden)]
 pub use document::document;
 pub use limitation::Limitation;
+#[doc(hidden)]
+pub use plan::Sample;
 pub use plan::is_nightly;
-use plan::{PlannedCase, plan, skip_limited_cases};
+use plan::{PlannedCase, declared_reason, plan, skip_limited_cases};
+#[doc(hidden)]
+pub use profile::Profile;
 pub use record::{
     BehaviourRecorder, CaseOutcome, CaseRun, RECORD_DIR_VAR, directory, read, record_behaviours,
 };
+#[doc(hidden)]
+pub use skip_reasons::SkipReasons;
 pub use table::BehaviourTable;
 
 /// Cases slower than this are reported with their duration. On an idle machine, no case takes even
@@ -108,8 +116,8 @@ const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);
 /// The number of concurrent cases per core, unless `--test-threads` is set. Cases mostly wait.
 const CASES_PER_CORE: usize = 10;
 
-/// The number of concurrent cases per core for the memory backend, which needs no servers. With
-/// more cases, a busy machine starves the renewals on the single driver thread.
+/// The number of concurrent cases per core with [`Sample::Everything`], which needs no servers.
+/// With more cases, a busy machine starves the renewals on the single driver thread.
 const CASES_PER_CORE_IN_MEMORY: usize = 25;
 
 const CASE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -122,7 +130,7 @@ pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, &[], None)
+    main_except(backend, make_service, &[])
 }
 
 /// Like [`main_except`], but treats every case as if it were marked `#[ignore = reason]`.
@@ -138,7 +146,7 @@ pub fn main_ignored<F>(
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, limitations, Some(reason))
+    Profile::default().main_ignored(backend, make_service, limitations, reason)
 }
 
 /// Like [`main`], but skips the cases that a backend with these `limitations` can't pass.
@@ -153,7 +161,36 @@ pub fn main_except<F>(
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, limitations, None)
+    Profile::default().main(backend, make_service, limitations)
+}
+
+impl Profile {
+    /// Like [`main_except`], but with this profile.
+    pub fn main<F>(
+        self,
+        backend: &dyn LockBackend,
+        make_service: fn() -> F,
+        limitations: &[Limitation],
+    ) -> ExitCode
+    where
+        F: Future<Output = Arc<dyn TestService>> + 'static,
+    {
+        run_selected(self, backend, make_service, limitations, None)
+    }
+
+    /// Like [`main_ignored`], but with this profile.
+    pub fn main_ignored<F>(
+        self,
+        backend: &dyn LockBackend,
+        make_service: fn() -> F,
+        limitations: &[Limitation],
+        reason: &str,
+    ) -> ExitCode
+    where
+        F: Future<Output = Arc<dyn TestService>> + 'static,
+    {
+        run_selected(self, backend, make_service, limitations, Some(reason))
+    }
 }
 
 /// Splits the leading filters from the other arguments, because libtest-mimic only accepts one.
@@ -167,6 +204,7 @@ fn command_line() -> (Vec<String>, Arguments) {
 }
 
 fn run_selected<F>(
+    profile: Profile,
     backend: &dyn LockBackend,
     make_service: fn() -> F,
     limitations: &[Limitation],
@@ -179,7 +217,7 @@ where
     let (filters, mut arguments) = command_line();
     let everything = is_nightly() || arguments.ignored || arguments.include_ignored;
 
-    let mut planned = plan(service, backend.capabilities(), everything);
+    let mut planned = plan(service, backend.capabilities(), profile, everything);
     skip_limited_cases(&mut planned, limitations);
 
     let matches =
@@ -187,12 +225,13 @@ where
     planned.retain(|case| filters.is_empty() || filters.iter().any(|filter| matches(&case.run.case, filter)));
 
     let ignore_reason = ignore_reason.filter(|_| !is_nightly());
-    let usual = plan(service, backend.capabilities(), is_nightly()).into_iter();
+    let usual = plan(service, backend.capabilities(), profile, is_nightly()).into_iter();
     let usual: HashSet<String> =
         usual.filter(|case| case.skip_reason().is_none()).map(|case| case.run.case).collect();
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let per_core = if service == "memory" { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };
+    let per_core =
+        if profile.sample == Sample::Everything { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };
     arguments.test_threads.get_or_insert(cores * per_core);
 
     let count = planned.len() as u64;
@@ -207,7 +246,7 @@ where
         }
 
         let is_ignored = ignore_reason.is_some() || !usual.contains(&name);
-        Trial::test(name, move || run(planned, make_service)).with_ignored_flag(is_ignored)
+        Trial::ignorable_test(name, move || run(planned, make_service)).with_ignored_flag(is_ignored)
     });
 
     let conclusion = libtest_mimic::run(&arguments, trials.collect());
@@ -228,17 +267,24 @@ where
     conclusion.exit_code()
 }
 
-/// Runs a case and records its outcome. The caller catches the panic of a failed case.
+/// Runs a case, unless its test service gives a reason to skip it, and records the outcome. The
+/// caller catches the panic of a failed case.
 fn run<F: Future<Output = Arc<dyn TestService>>>(
     planned: PlannedCase,
     make_service: fn() -> F,
-) -> Result<(), Failed> {
+) -> Result<Completion, Failed> {
     let PlannedCase { run, body } = planned;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let start = Instant::now();
-    let timed = async { tokio::time::timeout(CASE_TIMEOUT, body(make_service().await)).await };
+    let timed = async {
+        let service = make_service().await;
+        if let Some(reason) = declared_reason(&run, service.skip_reasons()) {
+            return Ok(CaseOutcome::NotRun(reason.to_owned()));
+        }
+        tokio::time::timeout(CASE_TIMEOUT, body(service)).await.map(|()| CaseOutcome::Passed)
+    };
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(timed)));
-    let outcome = if matches!(ended, Ok(Ok(()))) { CaseOutcome::Passed } else { CaseOutcome::Failed };
+    let outcome = if let Ok(Ok(outcome)) = &ended { outcome.clone() } else { CaseOutcome::Failed };
     if start.elapsed() > SLOW_CASE_THRESHOLD {
         eprintln!("{} took {:?}", run.case, start.elapsed());
     }
@@ -246,7 +292,8 @@ fn run<F: Future<Output = Arc<dyn TestService>>>(
 
     let last_wait = take_last_wait().unwrap_or_else(|| "the test service".to_owned());
     match ended {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(CaseOutcome::NotRun(reason))) => Ok(Completion::ignored_with(reason)),
+        Ok(Ok(_)) => Ok(Completion::Completed),
         Ok(Err(_)) => {
             Err(format!("timed out after {CASE_TIMEOUT:?}, having last waited for: {last_wait}").into())
         }

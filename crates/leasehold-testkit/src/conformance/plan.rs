@@ -8,8 +8,9 @@ use leasehold_core::interop::ClientLayout;
 
 use super::foreign_layout::ForeignLayoutService;
 use super::limitation::Limitation;
+use super::profile::Profile;
 use super::record::{CaseOutcome, CaseRun};
-use super::table::{Reason, reasons};
+use super::skip_reasons::{self, SkipReasons};
 use crate::contract::{self, TestService};
 use crate::mutex::adapters::{ADAPTERS, MutexAdapter};
 use crate::{mutex, recipes};
@@ -49,16 +50,6 @@ impl PlannedCase {
         }
     }
 
-    /// Skips the case if the backend has its own skip reason for one of the case's behaviours.
-    fn skip_if_declared(&mut self, reasons: &[Reason]) {
-        let applies = |(number, backend, _): &&Reason| {
-            *backend == self.run.backend && self.run.behaviours.contains(number)
-        };
-        if let Some((_, _, reason)) = reasons.iter().find(applies) {
-            self.run.outcome = CaseOutcome::NotRun(reason.clone());
-        }
-    }
-
     fn needs_fast_server(&self) -> bool {
         let name = &self.run.case;
         // Slow replies make the rounds both longer and more numerous. The mutex variant still runs
@@ -68,13 +59,31 @@ impl PlannedCase {
     }
 }
 
+/// Returns the reason that `reasons` gives for one of a case's behaviours, if the case is optional.
+pub(super) fn declared_reason(run: &CaseRun, reasons: SkipReasons) -> Option<&'static str> {
+    if !needs_network(run) {
+        return None;
+    }
+    run.behaviours.iter().find_map(|&behaviour| skip_reasons::find(reasons, behaviour))
+}
+
+fn needs_network(run: &CaseRun) -> bool {
+    NETWORK_SUITES.iter().any(|(suite, _)| run.case.starts_with(suite))
+}
+
 /// Returns all planned cases, including skipped cases with their reasons.
 ///
 /// With `everything`, the mutex cases run with all adapters and in all layouts. Otherwise each runs
-/// with the mutex and a sample of the adapters, and in no client layout. The memory service is
-/// fast, so it always runs everything.
-pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) -> Vec<PlannedCase> {
-    let everything = everything || service == "memory";
+/// with the mutex and the profile's sample of the adapters, and in no client layout.
+///
+/// The name of the `service` only labels the record.
+pub(super) fn plan(
+    service: &str,
+    capabilities: Capabilities,
+    profile: Profile,
+    everything: bool,
+) -> Vec<PlannedCase> {
+    let sample = if everything { Sample::Everything } else { profile.sample };
 
     let contract = contract::CASES.iter().map(|case| (format!("contract::{}", case.name), case));
     let recipes = recipes::SUITES.iter().flat_map(|(suite, cases)| {
@@ -97,17 +106,17 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
         .iter()
         .flat_map(|(suite, cases)| cases.iter().map(move |case| (format!("{suite}::{}", case.name), case)));
     let mut planned: Vec<PlannedCase> = over_network.map(plain).collect();
-    let reasons = reasons();
     for case in &mut planned {
-        case.skip_if_declared(&reasons);
+        if let Some(reason) = declared_reason(&case.run, profile.skip_reasons) {
+            case.run.outcome = CaseOutcome::NotRun(reason.to_owned());
+        }
     }
 
     planned.extend(contract.map(plain));
-    let sample = if everything { AdapterSample::All } else { AdapterSample::of(service) };
     planned.extend(plan_mutex_cases(service, sample));
     planned.extend(recipes.map(plain));
 
-    if everything {
+    if sample == Sample::Everything {
         planned.extend(plan_layout_cases(service, capabilities));
     } else {
         for case in &mut planned {
@@ -170,7 +179,7 @@ const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
 ];
 
 /// Plans each mutex case with each adapter. The pairs outside `sample` are skipped.
-fn plan_mutex_cases(service: &str, sample: AdapterSample) -> Vec<PlannedCase> {
+fn plan_mutex_cases(service: &str, sample: Sample) -> Vec<PlannedCase> {
     // The cohort runs the same sample of cases as the first adapter after the mutex.
     let cohort = (MUTEX_INDEX + 1, MutexAdapter::Cohort);
 
@@ -266,36 +275,25 @@ const MUTEX_INDEX: usize = 0;
 const OTHER_ADAPTERS: usize = ADAPTERS.len() - 1;
 
 /// The adapters with which a service runs each mutex case.
-#[derive(Clone, Copy)]
-enum AdapterSample {
-    /// Every adapter.
-    All,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sample {
+    /// Every adapter, and all other nightly cases too. This suits a service that runs in memory.
+    Everything,
     /// Only the mutex itself.
     MutexOnly,
-    /// The mutex and one other adapter, which rotates from case to case, starting at `offset`.
-    Rotating { offset: usize },
+    /// The mutex and one other adapter, which rotates from case to case.
+    Rotating {
+        /// Where the rotation starts. Offsets 0, 1 and 2 together cover every case and adapter.
+        offset: usize,
+    },
 }
 
-impl AdapterSample {
-    /// Returns the sample of a service that does not run everything.
-    fn of(service: &str) -> Self {
-        match service {
-            // With one offset each, these three together cover every pair of case and adapter.
-            "zookeeper" => Self::Rotating { offset: 0 },
-            "etcd" => Self::Rotating { offset: 1 },
-            "redis" => Self::Rotating { offset: 2 },
-            // That lets the SQL services leave the adapters to the nightly run.
-            "postgres" | "sqlite" => Self::MutexOnly,
-            // Any offset will do. The name's length gives one that is the same in every run.
-            other => Self::Rotating { offset: other.len() % OTHER_ADAPTERS },
-        }
-    }
-
+impl Sample {
     /// Returns `true` if a case of [`mutex::CASES`] runs with an adapter of [`ADAPTERS`].
     fn includes(self, case_index: usize, adapter_index: usize) -> bool {
         let is_mutex = adapter_index == MUTEX_INDEX;
         match self {
-            Self::All => true,
+            Self::Everything => true,
             Self::MutexOnly => is_mutex,
             Self::Rotating { offset } => {
                 let other_index = MUTEX_INDEX + 1 + (case_index + offset) % OTHER_ADAPTERS;
@@ -313,9 +311,14 @@ mod tests {
     use leasehold_core::backend::KeyKind;
 
     use super::*;
+    use crate::contract::MemoryTestService;
 
-    fn unskipped_cases(service: &str, everything: bool) -> Vec<PlannedCase> {
-        let mut planned = plan(service, Capabilities::full(Duration::ZERO, 1), everything);
+    fn capabilities() -> Capabilities {
+        Capabilities::full(Duration::ZERO, 1)
+    }
+
+    fn unskipped_cases(sample: Sample) -> Vec<PlannedCase> {
+        let mut planned = plan("x", capabilities(), Profile { sample, ..Profile::default() }, false);
         planned.retain(|planned| planned.skip_reason().is_none());
         planned
     }
@@ -325,7 +328,7 @@ mod tests {
         let mut capabilities = Capabilities::full(Duration::ZERO, 1);
         capabilities.client_layouts =
             &[(ClientLayout::Curator, KeyKind::Mutex), (ClientLayout::Kazoo, KeyKind::Mutex)];
-        let all = plan("x", capabilities, true);
+        let all = plan("x", capabilities, Profile::default(), true);
 
         let names: HashSet<_> = all.iter().map(|planned| &planned.run.case).collect();
         assert_eq!(names.len(), all.len());
@@ -333,16 +336,11 @@ mod tests {
 
     #[test]
     fn the_default_plan_samples_cases_only_for_non_mutex_adapters() {
-        let mut all = unskipped_cases("redis", true);
-        let is_sampled =
-            |case: &PlannedCase| !NETWORK_SUITES.iter().any(|(suite, _)| case.run.case.starts_with(suite));
-        all.retain(|case| !case.needs_fast_server() && is_sampled(case));
-        let unskipped_cases = |service, everything| {
-            unskipped_cases(service, everything).into_iter().filter(is_sampled).collect::<Vec<_>>()
-        };
+        let mut all = unskipped_cases(Sample::Everything);
+        all.retain(|case| !case.needs_fast_server());
 
-        for service in ["etcd", "redis", "zookeeper"] {
-            let selected = unskipped_cases(service, false);
+        for offset in 0..3 {
+            let selected = unskipped_cases(Sample::Rotating { offset });
             let of = |planned: &[PlannedCase], adapter: &str| {
                 planned.iter().filter(|planned| planned.run.adapter == adapter).count()
             };
@@ -354,16 +352,16 @@ mod tests {
                 let full = of(&all, exclusive.name());
                 assert!(
                     some * 3 >= full - 3 && some < full,
-                    "{service} as {}: {some} of {full}",
+                    "offset {offset} as {}: {some} of {full}",
                     exclusive.name()
                 );
             }
         }
 
-        // Together, the three services cover every pair of case and adapter.
-        let over_all: HashSet<String> = ["etcd", "redis", "zookeeper"]
-            .iter()
-            .flat_map(|service| unskipped_cases(service, false).into_iter().map(|planned| planned.run.case))
+        // Together, the three offsets cover every pair of case and adapter.
+        let over_all: HashSet<String> = (0..3)
+            .flat_map(|offset| unskipped_cases(Sample::Rotating { offset }))
+            .map(|planned| planned.run.case)
             .collect();
         assert_eq!(over_all.len(), all.len());
     }
@@ -371,11 +369,13 @@ mod tests {
     #[test]
     fn cases_that_need_a_fast_server_run_only_nightly_or_in_memory() {
         for name in NEED_FAST_SERVER {
-            let runs = |service, nightly| {
-                unskipped_cases(service, nightly).iter().any(|case| case.run.case.ends_with(name))
+            let runs = |sample, nightly| {
+                let planned = plan("x", capabilities(), Profile { sample, ..Profile::default() }, nightly);
+                planned.iter().any(|case| case.run.case.ends_with(name) && case.skip_reason().is_none())
             };
-            assert!(runs("memory", false) || name.contains("slow_link"), "{name}");
-            assert!(runs("etcd", true) && !runs("etcd", false), "{name}");
+            let rotating = Sample::Rotating { offset: 0 };
+            assert!(runs(Sample::Everything, false), "{name}");
+            assert!(runs(rotating, true) && !runs(rotating, false), "{name}");
         }
     }
 
@@ -390,7 +390,7 @@ mod tests {
         ];
 
         let run = |everything| {
-            let planned = plan("x", capabilities, everything);
+            let planned = plan("x", capabilities, Profile::default(), everything);
             let in_layouts = planned.iter().filter(|planned| planned.run.backend.contains(LAYOUT_SEPARATOR));
             in_layouts.filter(|planned| planned.skip_reason().is_none()).count()
         };
@@ -406,20 +406,55 @@ mod tests {
 
     #[test]
     fn cases_in_the_operators_suite_are_skipped_only_with_a_declared_reason() {
-        let skipped = |service| {
-            let mut planned = plan(service, Capabilities::full(Duration::ZERO, 1), false);
+        let skipped = |skip_reasons: SkipReasons| {
+            let mut planned =
+                plan("x", capabilities(), Profile { skip_reasons, ..Profile::default() }, false);
             planned.retain(|case| case.run.case.starts_with("operators::"));
             planned.iter().filter_map(|case| case.skip_reason().map(str::to_owned)).collect::<Vec<_>>()
         };
 
-        assert_eq!(skipped("new"), [""; 0]);
-        assert_eq!(skipped("etcd"), ["etcd has no connection limit"]);
+        assert_eq!(skipped(&[]), [""; 0]);
+        assert_eq!(skipped(&[(88..=88, "no connection limit")]), ["no connection limit"]);
+    }
+
+    #[test]
+    fn a_declared_reason_applies_only_to_optional_cases() {
+        for case in unskipped_cases(Sample::Everything) {
+            let is_optional =
+                case.run.case.starts_with("operators::") || case.run.case.starts_with("costs::");
+            let reason = declared_reason(&case.run, &[(0..=u32::MAX, "nothing applies")]);
+
+            assert_eq!(reason.is_some(), is_optional, "{}", case.run.case);
+        }
+    }
+
+    #[test]
+    fn a_backend_inherits_nothing_from_a_built_in_backend_of_the_same_name() {
+        let outcomes = |service| {
+            let planned = plan(service, capabilities(), Profile::default(), false);
+            planned.into_iter().map(|case| (case.run.case, case.run.outcome)).collect::<Vec<_>>()
+        };
+
+        for service in ["sqlite", "memory", "etcd"] {
+            assert_eq!(outcomes(service), outcomes("new"), "{service}");
+        }
+    }
+
+    #[test]
+    fn the_memory_test_service_skips_only_the_cases_that_it_cannot_run() {
+        let reasons = MemoryTestService::new().skip_reasons();
+        let mut skipped = unskipped_cases(Sample::Everything);
+        skipped.retain(|case| declared_reason(&case.run, reasons).is_some());
+
+        let is_skipped = |name: &str| skipped.iter().any(|case| case.run.case == name);
+        assert!(is_skipped("operators::connect_skips_an_unreachable_host"));
+        assert!(!is_skipped("operators::holders_and_waiters_survive_full_storage"));
     }
 
     #[test]
     fn a_backend_limitation_is_reported_as_the_skip_reason() {
         for limitation in [Limitation::NoReadOnly, Limitation::Polling, Limitation::SeparateReads] {
-            let mut planned = unskipped_cases("new", true);
+            let mut planned = unskipped_cases(Sample::Everything);
             skip_limited_cases(&mut planned, &[limitation]);
 
             let reasons: Vec<_> = planned.iter().filter_map(PlannedCase::skip_reason).collect();
@@ -433,12 +468,12 @@ mod tests {
         let case = "contract::withdrawal::a_withdrawn_attempt_cannot_be_enqueued_again";
         let limitation = Limitation::Other { case, reason: "the backend has no tombstones" };
 
-        skip_limited_cases(&mut unskipped_cases("new", true), &[limitation]);
+        skip_limited_cases(&mut unskipped_cases(Sample::Everything), &[limitation]);
     }
 
     #[test]
     fn a_case_that_does_not_apply_to_an_adapter_is_skipped() {
-        let planned = plan("memory", Capabilities::full(Duration::ZERO, 1), true);
+        let planned = plan("x", capabilities(), Profile::default(), true);
         let name = "as_election::lifecycle::status_reflects_the_session_state";
 
         let case = planned.iter().find(|planned| planned.run.case == name).expect(name);

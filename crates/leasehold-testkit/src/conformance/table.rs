@@ -5,12 +5,10 @@ use std::fmt;
 
 use super::plan::LAYOUT_SEPARATOR;
 use super::record::{CaseOutcome, CaseRun};
+use super::skip_reasons::{self, SkipReasons};
 
 /// The behaviours. Columns: number, description, cases.
 const BEHAVIOURS: &str = include_str!("behaviours.md");
-
-/// The skip reasons. Columns: behaviour number or range, backend or `*`, reason.
-const REASONS: &str = include_str!("reasons.tsv");
 
 const UNPROVEN: &str = "has no passing run and no skip reason";
 const CONTRADICTED: &str = "was tested, but also has a skip reason";
@@ -25,11 +23,9 @@ pub struct BehaviourTable {
     cells: BTreeMap<(u32, String), Cell>,
     /// Passed, failed and not run, by backend.
     totals: BTreeMap<String, [usize; 3]>,
-    reasons: Vec<Reason>,
+    /// Returns a backend's own skip reasons.
+    reasons_of: fn(&str) -> SkipReasons,
 }
-
-/// A skip reason: the behaviour number, the backend (`*` for all), and the text.
-pub(super) type Reason = (u32, String, String);
 
 impl BehaviourTable {
     /// Builds the table and returns it along with any problems found.
@@ -37,11 +33,21 @@ impl BehaviourTable {
     /// The table covers `backends` as well as every backend that appears in `runs`. If a case ran
     /// several times, its last run determines whether it failed.
     pub fn from_runs(runs: &[CaseRun], backends: impl IntoIterator<Item = String>) -> (Self, Vec<String>) {
+        Self::with_reasons(runs, backends, |_| &[])
+    }
+
+    /// Like [`from_runs`](Self::from_runs), but gets each backend's skip reasons from `reasons_of`.
+    #[doc(hidden)]
+    pub fn with_reasons(
+        runs: &[CaseRun],
+        backends: impl IntoIterator<Item = String>,
+        reasons_of: fn(&str) -> SkipReasons,
+    ) -> (Self, Vec<String>) {
         let mut table = Self {
             backends: backends.into_iter().chain(runs.iter().map(|run| run.backend.clone())).collect(),
             cells: BTreeMap::new(),
             totals: BTreeMap::new(),
-            reasons: reasons(),
+            reasons_of,
         };
 
         let mut last: BTreeMap<(&str, &str), &CaseRun> = BTreeMap::new();
@@ -69,11 +75,12 @@ impl BehaviourTable {
         for (behaviour, _) in behaviours() {
             for backend in &table.backends {
                 let ran = table.cells.contains_key(&(behaviour, backend.clone()));
+                let has_own_reason = skip_reasons::find(reasons_of(backend), behaviour).is_some();
                 let problem = match (ran, table.reason(behaviour, backend)) {
                     // A client layout supports only some recipes.
                     (false, _) if backend.contains(LAYOUT_SEPARATOR) => continue,
                     (false, None) => UNPROVEN,
-                    (true, Some((_, of, _))) if of != "*" => CONTRADICTED,
+                    (true, _) if has_own_reason => CONTRADICTED,
                     _ => continue,
                 };
                 errors.push(format!("behaviour {behaviour} on {backend} {problem}"));
@@ -83,15 +90,9 @@ impl BehaviourTable {
         (table, errors)
     }
 
-    fn reason(&self, behaviour: u32, backend: &str) -> Option<&Reason> {
-        find_reason(&self.reasons, behaviour, backend)
+    fn reason(&self, behaviour: u32, backend: &str) -> Option<&'static str> {
+        skip_reasons::find_or_common((self.reasons_of)(backend), behaviour)
     }
-}
-
-/// Returns the skip reason for this backend, or else the reason for all backends.
-pub(super) fn find_reason<'a>(reasons: &'a [Reason], behaviour: u32, backend: &str) -> Option<&'a Reason> {
-    let of = |name: &str| reasons.iter().find(|(number, of, _)| *number == behaviour && of == name);
-    of(backend).or_else(|| of("*"))
 }
 
 /// Returns the number and description of each behaviour.
@@ -101,19 +102,6 @@ pub(super) fn behaviours() -> impl Iterator<Item = (u32, &'static str)> {
         let [_, number, what, ..] = cells[..] else { panic!("invalid row: {row}") };
         (number.parse().unwrap_or_else(|_| panic!("no number: {row}")), what)
     })
-}
-
-pub(super) fn reasons() -> Vec<Reason> {
-    let mut reasons = Vec::new();
-    for line in REASONS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let [numbers, backend, reason] = <[&str; 3]>::try_from(line.split('\t').collect::<Vec<_>>())
-            .unwrap_or_else(|_| panic!("invalid skip reason: {line:?}"));
-        let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
-        let number = |text: &str| text.parse::<u32>().unwrap_or_else(|_| panic!("no number: {line:?}"));
-        let range = number(first)..=number(last);
-        reasons.extend(range.map(|number| (number, backend.to_owned(), reason.to_owned())));
-    }
-    reasons
 }
 
 impl fmt::Display for BehaviourTable {
@@ -127,7 +115,7 @@ impl fmt::Display for BehaviourTable {
                     Some(cell) => format_cell(cell),
                     None if backend.contains(LAYOUT_SEPARATOR) => "–".to_owned(),
                     None => match self.reason(number, backend) {
-                        Some((_, _, reason)) => format!("– {reason}"),
+                        Some(reason) => format!("– {reason}"),
                         None => "**nothing**".to_owned(),
                     },
                 });
@@ -162,6 +150,7 @@ fn format_cell(cell: &Cell) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Profile;
     use super::super::plan::plan;
     use super::*;
 
@@ -169,7 +158,7 @@ mod tests {
     /// once, not for each adapter.
     fn cases_citing(behaviour: u32) -> String {
         let capabilities = leasehold_core::backend::Capabilities::full(std::time::Duration::ZERO, 1);
-        let planned = plan("memory", capabilities, true);
+        let planned = plan("x", capabilities, Profile::default(), true);
         let citing =
             planned.iter().map(|planned| &planned.run).filter(|run| run.behaviours.contains(&behaviour));
         let named = citing.filter(|run| run.adapter.is_empty() || run.adapter == "mutex");
@@ -245,10 +234,17 @@ mod tests {
 
     #[test]
     fn skip_reason_for_a_behaviour_that_ran_is_an_error() {
-        let (number, backend, _) =
-            reasons().into_iter().find(|(_, backend, _)| backend != "*").expect("a reason");
-        let (_, errors) =
-            BehaviourTable::from_runs(&[run("a", &[number], &backend, "", CaseOutcome::Passed)], []);
-        assert!(errors.contains(&format!("behaviour {number} on {backend} {CONTRADICTED}")));
+        let runs = [run("a", &[88], "new", "", CaseOutcome::Passed)];
+        let (_, errors) = BehaviourTable::with_reasons(&runs, [], |_| &[(88..=89, "no limits")]);
+
+        assert!(errors.contains(&format!("behaviour 88 on new {CONTRADICTED}")));
+        assert!(!errors.contains(&format!("behaviour 89 on new {UNPROVEN}")));
+    }
+
+    #[test]
+    fn a_backend_called_sqlite_inherits_no_skip_reasons() {
+        let errors = |backend: &str| BehaviourTable::from_runs(&[], [backend.to_owned()]).1.join("\n");
+
+        assert_eq!(errors("sqlite"), errors("new").replace(" on new ", " on sqlite "));
     }
 }

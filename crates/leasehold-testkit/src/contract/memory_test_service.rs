@@ -10,6 +10,23 @@ use leasehold_core::config::Namespace;
 use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
 use super::{Access, TestService};
+use crate::conformance::SkipReasons;
+
+const SKIP_REASONS: SkipReasons = &[
+    (29..=29, "the memory backend has no access control"),
+    (66..=66, "the memory backend has no quorum"),
+    (67..=68, "the memory backend has no stream"),
+    (69..=70, "the memory backend has no leader"),
+    (82..=84, "the memory backend has no addresses"),
+    (85..=86, "the memory backend has no access control"),
+    (88..=88, "the memory backend has no connections"),
+    (89..=89, "the memory backend has no access control"),
+    (91..=98, "the memory backend has no network; the engine's tests count its calls"),
+    (102..=102, "the memory backend has no access control"),
+    (104..=105, "the memory backend has no connections or access control"),
+    (107..=107, "the memory backend has no addresses"),
+    (110..=110, "the memory backend has no network; the engine's tests count its calls"),
+];
 
 /// An implementation of `TestService` backed by a dedicated `MemoryService`.
 pub struct MemoryTestService {
@@ -153,5 +170,13 @@ impl TestService for MemoryTestService {
 
     async fn set_connections_full(&self, _full: bool) {
         unreachable!("the memory service has no connections")
+    }
+
+    fn skip_reasons(&self) -> SkipReasons {
+        SKIP_REASONS
+    }
+
+    fn is_simulated(&self) -> bool {
+        true
     }
 }

@@ -8,6 +8,7 @@ use leasehold_core::backend::{KeyPath, LockBackend};
 use leasehold_core::config::Namespace;
 
 use super::Access;
+use crate::conformance::SkipReasons;
 
 /// A service under test, with methods to connect to it and to inject faults.
 ///
@@ -147,4 +148,16 @@ pub trait TestService: Send + Sync {
     /// The backend must report a refused connection as `Unavailable`, with a
     /// [remedy](leasehold_core::backend::BackendError::with_remedy).
     async fn set_connections_full(&self, full: bool);
+
+    /// Returns the behaviours that this service can't test, whichever backend runs on it.
+    #[doc(hidden)]
+    fn skip_reasons(&self) -> SkipReasons {
+        &[]
+    }
+
+    /// Returns `true` if the service only pretends to be full, so that its errors have no remedy.
+    #[doc(hidden)]
+    fn is_simulated(&self) -> bool {
+        false
+    }
 }

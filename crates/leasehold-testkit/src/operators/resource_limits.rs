@@ -83,8 +83,7 @@ pub(super) async fn waiters_survive_hitting_the_connection_limit(fixture: Fixtur
 /// Asserts that `call` fails with `Unavailable` and a remedy. Repeats the call, because a slow
 /// server may not state the cause in time.
 async fn assert_unavailable<T>(fixture: &Fixture, call: impl AsyncFn() -> Result<T, Error>) {
-    // The memory service only pretends to be full.
-    let needs_remedy = fixture.service.name() != "memory";
+    let needs_remedy = !fixture.service.is_simulated();
     soon("an error has a remedy", async {
         while assert_short_error(call().await, &[ErrorKind::Unavailable]).remedy().is_none() && needs_remedy {
             tokio::time::sleep(SHORT_TIMEOUT).await;
