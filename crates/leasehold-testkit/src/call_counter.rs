@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
-use leasehold_core::backend::{Contenders, KeyPath, Queue, Session, WatchTarget};
+use leasehold_core::backend::{
+    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, KeyPath, NewEntry, Queue, QueueScope,
+    Session, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
+};
 
 use crate::hooks::BackendHooks;
 use crate::queue_hooks::{HookedQueue, QueueHooks};
@@ -81,34 +83,50 @@ impl BackendHooks for Arc<CallCounter> {
 
 #[async_trait]
 impl QueueHooks for Arc<CallCounter> {
-    fn on_enqueue(&self) {
+    async fn enqueue(&self, inner: &dyn Queue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         self.enqueues.fetch_add(1, Ordering::SeqCst);
+        inner.enqueue(entry).await
     }
 
-    fn on_read(&self) {
+    async fn view(
+        &self,
+        inner: &dyn Queue,
+        scope: QueueScope,
+        visit: VisitContenders<'_>,
+    ) -> Result<(), BackendError> {
         self.reads.fetch_add(1, Ordering::SeqCst);
+        let visit = &mut |contenders: &Contenders| {
+            visit(contenders);
+            self.last_read_len.store(contenders.len(), Ordering::SeqCst);
+        };
+        inner.view(scope, visit).await
     }
 
-    fn after_visit(&self, contenders: &Contenders) {
-        self.last_read_len.store(contenders.len(), Ordering::SeqCst);
-    }
-
-    fn on_watch(&self, target: &WatchTarget) {
+    async fn wait(
+        &self,
+        inner: &dyn Queue,
+        scope: QueueScope,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
         if matches!(target, WatchTarget::Queue { .. }) {
             self.watched_queue_len.store(self.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
         }
-    }
 
-    async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
         self.waiting.fetch_add(1, Ordering::SeqCst);
         let waiting = WaiterGuard(self);
-        let changed = change.await;
+        let changed = inner.wait(scope, target).await;
         drop(waiting);
         self.wake_ups.fetch_add(1, Ordering::SeqCst);
         changed
     }
 
-    async fn on_withdraw(&self) {
+    async fn withdraw(
+        &self,
+        inner: &dyn Queue,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         self.withdrawals.fetch_add(1, Ordering::SeqCst);
+        inner.withdraw(attempt, status).await
     }
 }

@@ -38,7 +38,8 @@ pub mod polls;
 mod ports;
 #[cfg(target_os = "linux")]
 pub mod proxy;
-mod queue_hooks;
+#[doc(hidden)]
+pub mod queue_hooks;
 pub mod recipes;
 mod seeded_rng;
 pub mod store_faults;

@@ -4,64 +4,93 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use leasehold_core::backend::{
-    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, Mode,
-    NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
-    WithdrawOutcome,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, Mode, NewEntry, Queue,
+    QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 
-/// Hooks into the calls to a queue. The default methods change nothing.
+/// Replacements for the methods of a queue. By default, each one forwards the call to `inner`.
 #[async_trait]
-pub(crate) trait QueueHooks: Send + Sync + 'static {
-    fn on_enqueue(&self) {}
-
-    async fn after_enqueue(&self, _reply: &Result<EnqueueOutcome, BackendError>) {}
-
-    /// Called before `view`.
-    fn on_read(&self) {}
-
-    /// Called after the caller has visited the contenders.
-    fn after_visit(&self, _contenders: &Contenders) {}
-
-    /// Called before `wait`.
-    fn on_watch(&self, _target: &WatchTarget) {}
-
-    /// Wraps a call to `wait`.
-    async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
-        change.await
+pub trait QueueHooks: Send + Sync + 'static {
+    /// Runs in place of [`Queue::enqueue`].
+    async fn enqueue(&self, inner: &dyn Queue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        inner.enqueue(entry).await
     }
 
-    async fn on_withdraw(&self) {}
+    /// Runs in place of [`Queue::view`].
+    async fn view(
+        &self,
+        inner: &dyn Queue,
+        scope: QueueScope,
+        visit: VisitContenders<'_>,
+    ) -> Result<(), BackendError> {
+        inner.view(scope, visit).await
+    }
+
+    /// Runs in place of [`Queue::wait`].
+    async fn wait(
+        &self,
+        inner: &dyn Queue,
+        scope: QueueScope,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        inner.wait(scope, target).await
+    }
+
+    /// Runs in place of [`Queue::withdraw`].
+    async fn withdraw(
+        &self,
+        inner: &dyn Queue,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        inner.withdraw(attempt, status).await
+    }
+
+    /// Runs in place of [`Queue::update_entry`].
+    async fn update_entry(
+        &self,
+        inner: &dyn Queue,
+        change: UpdateEntry,
+    ) -> Result<UpdateEntryOutcome, BackendError> {
+        inner.update_entry(change).await
+    }
+
+    /// Runs in place of [`Queue::reload`].
+    async fn reload(&self, inner: &dyn Queue) {
+        inner.reload().await;
+    }
+
+    /// Runs in place of [`Queue::confirm_grant`].
+    fn confirm_grant<'a>(
+        &'a self,
+        inner: &'a dyn Queue,
+        attempt: AttemptId,
+    ) -> Option<GrantConfirmation<'a>> {
+        inner.confirm_grant(attempt)
+    }
 }
 
-/// A wrapper that calls [`QueueHooks`] and forwards every call to a queue.
-pub(crate) struct HookedQueue<H> {
-    pub(crate) inner: Arc<dyn Queue>,
-    pub(crate) hooks: H,
+/// A queue whose calls pass through [`QueueHooks`].
+pub struct HookedQueue<H> {
+    /// The wrapped queue.
+    pub inner: Arc<dyn Queue>,
+    /// The hooks that receive its calls.
+    pub hooks: H,
 }
 
 #[async_trait]
 impl<H: QueueHooks> Queue for HookedQueue<H> {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        self.hooks.on_enqueue();
-        let reply = self.inner.enqueue(entry).await;
-        self.hooks.after_enqueue(&reply).await;
-        reply
+        self.hooks.enqueue(&*self.inner, entry).await
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.hooks.on_read();
-        let visit = &mut |contenders: &Contenders| {
-            visit(contenders);
-            self.hooks.after_visit(contenders);
-        };
-        self.inner.view(scope, visit).await
+        self.hooks.view(&*self.inner, scope, visit).await
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        self.hooks.on_watch(&target);
-        self.hooks.wait(self.inner.wait(scope, target)).await
+        self.hooks.wait(&*self.inner, scope, target).await
     }
 
     async fn withdraw(
@@ -69,12 +98,11 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        self.hooks.on_withdraw().await;
-        self.inner.withdraw(attempt, status).await
+        self.hooks.withdraw(&*self.inner, attempt, status).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
+        self.hooks.update_entry(&*self.inner, change).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
@@ -90,7 +118,7 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
     }
 
     async fn reload(&self) {
-        self.inner.reload().await;
+        self.hooks.reload(&*self.inner).await;
     }
 
     fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
@@ -98,6 +126,6 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
+        self.hooks.confirm_grant(&*self.inner, attempt)
     }
 }

@@ -22,7 +22,9 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use futures::poll;
 use leasehold_core::admin::Recipe;
-use leasehold_core::backend::{KeyPath, Queue, Session};
+use leasehold_core::backend::{
+    AttemptId, BackendError, EnqueueStatus, KeyPath, Queue, Session, WithdrawOutcome,
+};
 use leasehold_core::{CancellationToken, Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -370,8 +372,14 @@ impl BackendHooks for StalledWithdrawals {
 
 #[async_trait]
 impl QueueHooks for StalledWithdrawals {
-    async fn on_withdraw(&self) {
+    async fn withdraw(
+        &self,
+        inner: &dyn Queue,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         self.resume.cancelled().await;
+        inner.withdraw(attempt, status).await
     }
 }
 

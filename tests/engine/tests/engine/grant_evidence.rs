@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{CancellationToken, Coordinator, ErrorKind};
 use leasehold_core::backend::*;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
+use leasehold_testkit::queue_hooks::{HookedQueue, QueueHooks};
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -84,85 +84,51 @@ impl Script {
 
 impl BackendHooks for Script {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(ScriptedQueue { inner: session.queue(path), script: self.clone() })
-    }
-}
-
-struct ScriptedQueue {
-    inner: Arc<dyn Queue>,
-    script: Script,
-}
-
-impl ScriptedQueue {
-    async fn contenders(&self) -> Result<Contenders, BackendError> {
-        let mut found = Contenders::default();
-        self.inner.view(QueueScope::Whole, &mut |contenders| found = contenders.clone()).await?;
-        Ok(found)
+        Arc::new(HookedQueue { inner: session.queue(path), hooks: self.clone() })
     }
 }
 
 #[async_trait]
-impl Queue for ScriptedQueue {
-    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+impl QueueHooks for Script {
+    fn confirm_grant<'a>(
+        &'a self,
+        inner: &'a dyn Queue,
+        _attempt: AttemptId,
+    ) -> Option<GrantConfirmation<'a>> {
         Some(Box::pin(async {
-            self.script.may_confirm.cancelled().await;
-            self.contenders().await
+            self.may_confirm.cancelled().await;
+            all_contenders(inner).await
         }))
     }
 
-    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        if !matches!(scope, QueueScope::Observed) || !self.script.hides_holder.load(SeqCst) {
-            return self.inner.view(scope, visit).await;
+    async fn view(
+        &self,
+        inner: &dyn Queue,
+        scope: QueueScope,
+        visit: VisitContenders<'_>,
+    ) -> Result<(), BackendError> {
+        if !matches!(scope, QueueScope::Observed) || !self.hides_holder.load(SeqCst) {
+            return inner.view(scope, visit).await;
         }
 
         // Let time pass, so that a waiter that spins fails the test instead of hanging it.
         sleep(millis(10)).await;
-        self.script.misleading_views.fetch_add(1, SeqCst);
+        self.misleading_views.fetch_add(1, SeqCst);
 
-        let mut contenders = self.contenders().await?;
+        let mut contenders = all_contenders(inner).await?;
         contenders.remove(contenders.first().unwrap().attempt);
         visit(&contenders);
         Ok(())
     }
 
-    async fn reload(&self) {
-        self.script.hides_holder.store(false, SeqCst);
-        self.inner.reload().await;
+    async fn reload(&self, inner: &dyn Queue) {
+        self.hides_holder.store(false, SeqCst);
+        inner.reload().await;
     }
+}
 
-    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        self.inner.wait(scope, target).await
-    }
-
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        self.inner.enqueue(entry).await
-    }
-
-    async fn withdraw(
-        &self,
-        attempt: AttemptId,
-        status: EnqueueStatus,
-    ) -> Result<WithdrawOutcome, BackendError> {
-        self.inner.withdraw(attempt, status).await
-    }
-
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
-        self.inner.notified_entry(attempt)
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
-        self.inner.pending_expiry(mode)
-    }
+async fn all_contenders(queue: &dyn Queue) -> Result<Contenders, BackendError> {
+    let mut found = Contenders::default();
+    queue.view(QueueScope::Whole, &mut |contenders| found = contenders.clone()).await?;
+    Ok(found)
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::*;
 use leasehold_testkit::hooks::BackendHooks;
+use leasehold_testkit::queue_hooks::{HookedQueue, QueueHooks};
 
 #[derive(Clone)]
 pub(super) struct SmallServer(Arc<Mutex<Items>>);
@@ -42,68 +42,41 @@ impl SmallServer {
 impl BackendHooks for SmallServer {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         let is_item = path.native_kind() == Some(KeyKind::Partition);
-        Arc::new(SmallQueue { inner: session.queue(path), server: self.clone(), is_item })
+        let hooks = SmallQueue { server: self.clone(), is_item };
+        Arc::new(HookedQueue { inner: session.queue(path), hooks })
     }
 }
 
 struct SmallQueue {
-    inner: Arc<dyn Queue>,
     server: SmallServer,
     is_item: bool,
 }
 
 #[async_trait]
-impl Queue for SmallQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+impl QueueHooks for SmallQueue {
+    async fn enqueue(&self, inner: &dyn Queue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         if self.is_item {
             self.server.admit(entry.attempt)?;
         }
-        self.inner.enqueue(entry).await
+        inner.enqueue(entry).await
     }
 
     async fn withdraw(
         &self,
+        inner: &dyn Queue,
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         self.server.0.lock().entries.remove(&attempt);
-        self.inner.withdraw(attempt, status).await
+        inner.withdraw(attempt, status).await
     }
 
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+    async fn update_entry(
+        &self,
+        inner: &dyn Queue,
+        change: UpdateEntry,
+    ) -> Result<UpdateEntryOutcome, BackendError> {
         BackendError::check_size("the value", &change.value, SmallServer::MAX_VALUE_BYTES)?;
-        self.inner.update_entry(change).await
-    }
-
-    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.view(scope, visit).await
-    }
-
-    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        self.inner.wait(scope, target).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
-        self.inner.notified_entry(attempt)
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    async fn reload(&self) {
-        self.inner.reload().await;
-    }
-
-    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
-    }
-
-    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
-        self.inner.pending_expiry(mode)
+        inner.update_entry(change).await
     }
 }
