@@ -1,5 +1,7 @@
 //! A job while etcd restarts behind a reverse proxy, which answers a renewal with an error page.
 
+use std::assert_matches;
+
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{
     EtcdServer, HaProxyServer, NginxServer, ProgramServer, ReverseProxy, ServerOptions,
@@ -46,7 +48,7 @@ impl Restarted {
 
         // `read` fails at the end of its input, unless the lock was lost before.
         let code = wait_for_exit_code(&mut self.run).await;
-        assert!(matches!(code, Some(1 | 74)), "{code:?}");
+        assert_matches!(code, Some(1 | 74));
         assert_eq!(self.job.start_next(&self.url, "run a --wait 1m").expect("next").await, "alone");
     }
 }

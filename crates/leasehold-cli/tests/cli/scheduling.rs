@@ -1,5 +1,6 @@
 //! Output and exit statuses of `once`, `--min-hold` and `--quiet`.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use leasehold::config::HolderInfo;
@@ -82,7 +83,7 @@ async fn job_runs_again_if_an_outage_prevents_recording_its_completion() {
     runner.expect("in").await;
     server.kill().await;
     runner.request("", "leasehold: the command succeeded, but may run again").await;
-    assert!(matches!(wait_for_exit_code(&mut runner).await, Some(69 | 74)));
+    assert_matches!(wait_for_exit_code(&mut runner).await, Some(69 | 74));
     server.restart().await;
     check(url, "once a --quiet", 0, "ran").await;
 }

@@ -448,6 +448,8 @@ fn unescape(segment: &str) -> PercentDecode<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn path(name: &str) -> KeyPath {
@@ -560,7 +562,7 @@ mod tests {
             assert_eq!(refused, Err(NameError::OwnNamespace("team/prod".into())), "{shared}");
         }
 
-        assert!(matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. })));
+        assert_matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. }));
         assert_eq!(verbatim(ClientLayout::EtcdV3, ""), Err(NameError::Empty));
 
         let mutex = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);

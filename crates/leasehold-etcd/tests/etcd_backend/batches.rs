@@ -1,5 +1,6 @@
 //! Concurrent locks of a coordinator. Their transactions share requests but stay independent.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -110,7 +111,7 @@ async fn rejected_batch_is_retried_one_by_one() {
         async move { queue.enqueue(entry).await }
     });
     for placed in join_all(enqueues).await {
-        assert!(matches!(placed.unwrap(), EnqueueOutcome::Placed { .. }));
+        assert_matches!(placed.unwrap(), EnqueueOutcome::Placed { .. });
     }
     // The extra key belongs to the session.
     assert_eq!(keys(&server).await, QUEUES as i64 + 1);

@@ -1,5 +1,6 @@
 //! The etcd backend when connections, servers and leases fail.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use etcd_client::Permission;
@@ -192,7 +193,7 @@ async fn an_enqueue_that_arrives_after_withdrawal_creates_no_entry() {
     });
     assert_eq!(kind(enqueued), BackendErrorKind::Indeterminate);
 
-    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })), "the retry");
+    assert_matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. }), "the retry");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::Removed);
 
     let before = handled_requests(&server, "Txn").await;
@@ -363,7 +364,7 @@ async fn sessions_are_not_renewed_without_a_quorum() {
 
     let stopped = Instant::now();
     for session in &sessions {
-        assert!(matches!(session.liveness().current(), Liveness::Live { .. }));
+        assert_matches!(session.liveness().current(), Liveness::Live { .. });
     }
 
     // Leave the leader without a quorum.

@@ -1,5 +1,6 @@
 //! Head notification: a waiter in a long queue is notified only when it reaches the head.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -523,7 +524,7 @@ async fn entry_change_is_reported_to_its_owner() {
     assert!(timeout(Duration::from_millis(700), &mut waits).await.is_err());
 
     let own = a.queue.update_entry(change).await;
-    assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");
+    assert_matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version);
     soon(waits).await.unwrap();
 }
 

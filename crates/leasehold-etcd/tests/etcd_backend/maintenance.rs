@@ -1,5 +1,6 @@
 //! Cluster maintenance and member failures while sessions are open.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, MemberAddOptions};
@@ -228,7 +229,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
     guard.release().await.unwrap();
     for waiting in waiting {
         let passed = timeout(Duration::from_secs(120), waiting).await;
-        assert!(matches!(passed, Ok(Ok(Ok(())))), "{passed:?}");
+        assert_matches!(passed, Ok(Ok(Ok(()))));
     }
 
     let mutex = holder.mutex("b");
@@ -249,7 +250,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
     admin.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(of_member)).await.unwrap();
 
     let locked = timeout(Duration::from_secs(60), waiting).await;
-    assert!(matches!(locked, Ok(Ok(Ok(_)))), "{locked:?}");
+    assert_matches!(locked, Ok(Ok(Ok(_))));
 }
 
 /// A member that loses its data and restarts as a new cluster knows no sessions.

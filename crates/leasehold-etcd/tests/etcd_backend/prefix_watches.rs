@@ -1,5 +1,7 @@
 //! Watching the registers under a prefix.
 
+use std::assert_matches;
+
 use leasehold::register::{RegisterEvent, RegisterMapStream};
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::long_timeout_builder;
@@ -72,5 +74,5 @@ async fn a_permission_for_the_prefix_is_enough_and_a_denied_prefix_waits() {
     assert_eq!(coordinator.registers("b").list().await.unwrap_err().kind(), ErrorKind::PermissionDenied);
     until(async || coordinator.status().borrow().stalled_loops == 1).await;
     coordinator.register("a0000").delete().await.unwrap();
-    assert!(matches!(&soon(allowed.next()).await.unwrap()[..], [RegisterEvent::Deleted(_)]));
+    assert_matches!(&soon(allowed.next()).await.unwrap()[..], [RegisterEvent::Deleted(_)]);
 }

@@ -1,5 +1,6 @@
 //! Sessions: renewal, expiry, loss, close.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::fixture::*;
@@ -50,7 +51,7 @@ async fn the_local_deadline_passes_before_the_session_expires() {
     tokio::time::sleep(TTL * 2 + TTL / 7).await;
     backend.cut();
     run_ready_tasks().await;
-    assert!(matches!(a.liveness().current(), Liveness::Suspect { .. }));
+    assert_matches!(a.liveness().current(), Liveness::Suspect { .. });
 
     let b_queue = b.queue(&path("q"));
     let seen = until_deleted(attempt);

@@ -1,5 +1,6 @@
 //! The removal of large sessions, and of sessions with rows that cannot be removed.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -153,5 +154,5 @@ async fn each_request_gets_its_own_timeout_when_try_lock_evicts_a_dead_holder() 
     proxy.delay(Duration::from_millis(1500));
     let entry = NewEntry { only_if_free: true, ..entry(AttemptIds::new().unwrap().next()) };
     let outcome = session.queue(&lock("a0")).enqueue(entry).await;
-    assert!(matches!(outcome, Ok(EnqueueOutcome::Placed { .. })), "{outcome:?}");
+    assert_matches!(outcome, Ok(EnqueueOutcome::Placed { .. }));
 }

@@ -1,5 +1,6 @@
 //! Manual changes to the rows of sessions, entries and registers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::service::{client, connect};
@@ -70,7 +71,7 @@ async fn a_renewal_corrects_a_far_future_session_expiry() {
     admin.execute(end, &[&id]).await.unwrap();
 
     let lost = soon(guard.lost()).await.reason();
-    assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
+    assert_matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved);
     assert!(began.elapsed() < TTL, "the server reports the loss within the TTL");
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! Roles with limited privileges.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
     assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
     let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
-    assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
+    assert_matches!(placed, EnqueueOutcome::Placed { .. });
 
     let register = KeyPath::new(&Namespace::default(), KeyKind::Register, "permitted").unwrap();
     let write = RegisterWrite { value: "".into(), if_version: None, if_held: None };

@@ -1,5 +1,6 @@
 //! Permissions, unsupported servers, and failures to open a session.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, QueueScope, SessionOptions};
@@ -203,7 +204,7 @@ async fn server_settings_are_reported() {
         report.findings.iter().map(|finding| finding.description.clone()).collect::<Vec<_>>()
     };
     let durable = findings(RedisConfig::new(server.endpoint())).await;
-    assert!(matches!(&durable[..], [only] if only.contains("no replica")), "{durable:?}");
+    assert_matches!(&durable[..], [only] if only.contains("no replica"));
     server.command(&["CONFIG", "SET", "appendfsync", "everysec"]).await;
     assert!(findings(RedisConfig::new(server.endpoint())).await[0].contains("appendfsync everysec"));
     // A user without access to `CONFIG` still gets the remaining settings.

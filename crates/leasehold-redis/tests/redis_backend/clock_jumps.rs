@@ -1,5 +1,6 @@
 //! The documented effects of a jump in the server's wall clock while locks are held.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold::fencing::Fence;
@@ -106,7 +107,7 @@ async fn a_forward_jump_expires_the_holder_and_the_waiter_takes_over() {
     let began = Instant::now();
     clock.set(ClockOffset::Forward(JUMP));
     let lost = soon(first.lost()).await.reason();
-    assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
+    assert_matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved);
 
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(began.elapsed() < SHORT_TTL, "the server reports the loss before the deadline");

@@ -1,5 +1,6 @@
 //! The load that the backend puts on Redis, measured by the server's counters.
 
+use std::assert_matches;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -113,7 +114,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
 
     assert_eq!(contenders(&*queue).await, attempts);
     let channels = server.command(&["PUBSUB", "CHANNELS"]).await.texts();
-    assert!(matches!(channels.as_slice(), [one] if one.ends_with(":queue:locks/a")), "{channels:?}");
+    assert_matches!(channels.as_slice(), [one] if one.ends_with(":queue:locks/a"));
     assert_eq!(server.command_calls("subscribe").await, 1);
     assert_eq!(proxy.connections(), 2);
 

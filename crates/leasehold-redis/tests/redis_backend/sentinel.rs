@@ -1,5 +1,6 @@
 //! Redis Sentinel: failovers with and without data loss, and sentinels with wrong information.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, KeyKind, LockBackend, SessionOptions};
@@ -184,7 +185,7 @@ async fn a_waiter_takes_over_after_a_failover_with_total_data_loss() {
     // renewal reports that the session is gone. If the waiter does, its new entry reveals the
     // removal.
     let lost = soon(guard.lost()).await.reason();
-    assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
+    assert_matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved);
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(failed_at.elapsed() < FAILOVER_TTL, "the server reports the loss before the deadline");
     assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps tokens increasing");

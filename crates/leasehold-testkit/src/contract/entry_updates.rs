@@ -1,5 +1,7 @@
 //! Cases for `update_entry`: updates in place, compare-and-set, and updates by another session.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 use leasehold_core::backend::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOutcome};
 
@@ -67,7 +69,7 @@ pub(super) async fn update_entry_rejects_a_stale_version(fixture: Fixture) {
     assert_eq!((entry.version, &entry.value[..], entry.mode), (second, &b"second"[..], Mode::Exclusive));
 
     let done = client.try_update_entry(change(Mode::Shared, "third", second)).await.expect("published");
-    assert!(matches!(done, UpdateEntryOutcome::Done { version } if version > second));
+    assert_matches!(done, UpdateEntryOutcome::Done { version } if version > second);
 }
 
 pub(super) async fn update_entry_by_another_session_keeps_the_owner(fixture: Fixture) {

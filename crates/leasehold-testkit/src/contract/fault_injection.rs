@@ -1,5 +1,6 @@
 //! Cases with network partitions, restarts and lost replies.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join4;
@@ -356,7 +357,7 @@ pub(super) async fn an_outage_is_not_mistaken_for_missing_data(fixture: Fixture)
         client.queue.entries(),
     );
     let replies = soon("the reads end", reads).await;
-    assert!(matches!(replies, (Err(_), Err(_), Err(_), Err(_))), "a read needs the service: {replies:?}");
+    assert_matches!(replies, (Err(_), Err(_), Err(_), Err(_)), "a read needs the service");
 }
 
 pub(super) async fn an_enqueue_on_a_broken_connection_is_indeterminate(fixture: Fixture) {

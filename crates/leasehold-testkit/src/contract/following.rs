@@ -1,5 +1,6 @@
 //! Cases for following the registers under a prefix.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -217,7 +218,7 @@ pub(super) async fn a_restore_is_reported(fixture: Fixture) {
     let register = fixture.register("a1");
     let written =
         retry_transient("a write after the restore", || session.write(&register, write("new", None)));
-    assert!(matches!(written.await, RegisterWriteOutcome::Written { .. }));
+    assert_matches!(written.await, RegisterWriteOutcome::Written { .. });
 
     follower.wait_for("the restored registers", &[("a1", "new"), ("a2", "old"), ("a3", "old")]).await;
 }

@@ -1,5 +1,6 @@
 //! Cases for names, listings and foreign data.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
@@ -121,10 +122,7 @@ pub(super) async fn list_keys_shows_entries_and_tombstones_in_the_documented_for
 
     let keys = fixture.keys_of(attempt).await;
     let parent = format!("{}/", fixture.path("q"));
-    assert!(
-        matches!(&keys[..], [key] if key.starts_with(&parent) && !key.contains('!')),
-        "`list_keys` must show an entry as one key below {parent}, with its attempt id and no `!`: {keys:?}"
-    );
+    assert_matches!(&keys[..], [key] if key.starts_with(&parent) && !key.contains('!'), "`list_keys` must show an entry as one key below {parent}, with its attempt id and no `!`");
 
     for key in fixture.keys_of(withdrawn).await {
         assert!(key.contains('!'), "`list_keys` must mark a tombstone with `!`: {key}");

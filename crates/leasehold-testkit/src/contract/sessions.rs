@@ -1,5 +1,6 @@
 //! Cases for sessions: ownership of entries, renewal, the local deadline, and `close`.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,7 +82,7 @@ pub(super) async fn renewals_keep_a_session_alive_past_its_ttl(fixture: Fixture)
         assert!(client.session.liveness().is_alive());
         sleep(QUIET_PERIOD / 5).await;
     }
-    assert!(matches!(client.session.liveness().current(), Liveness::Live { .. }), "the session is live");
+    assert_matches!(client.session.liveness().current(), Liveness::Live { .. }, "the session is live");
     assert_eq!(other.attempts().await, [attempt]);
     assert_eq!(client.enqueue_exclusive(attempt).await, order);
 }
@@ -253,11 +254,11 @@ pub(super) async fn a_session_survives_a_brief_disconnect(fixture: Fixture) {
     fixture.service.cut().await;
     let suspect = states.wait_for(|state| !matches!(state, Liveness::Live { .. }));
     let state = *soon("the disconnect is detected", suspect).await.expect("the session exists");
-    assert!(matches!(state, Liveness::Suspect { .. }), "not lost yet: {state:?}");
+    assert_matches!(state, Liveness::Suspect { .. }, "not lost yet");
     fixture.service.heal().await;
     let settled = states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }));
     let state = *soon("the session recovers", settled).await.expect("the session exists");
-    assert!(matches!(state, Liveness::Live { .. }), "{state:?}");
+    assert_matches!(state, Liveness::Live { .. });
     assert_eq!(client.enqueue_with_retries(attempt).await, order);
     client.enqueue_exclusive(next).await;
     observer.wait_for_attempts("both entries are visible", &[attempt, next]).await;

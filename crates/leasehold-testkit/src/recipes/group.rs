@@ -12,6 +12,7 @@
 //! * Invalid names, oversized values and calls after a shutdown fail.
 //! * A cancelled join leaves no entry. A cancelled change or release continues.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -101,11 +102,11 @@ async fn a_member_crash_emits_a_left_event(fixture: Fixture) {
     let mut events = coordinator.group("one").events().expect("a valid name");
     for expected in [&dead, &alive] {
         let event = soon("an event for each existing member", events.next()).await;
-        assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id() == expected.id()));
+        assert_matches!(event, Some(GroupEvent::Joined(member)) if member.id() == expected.id());
     }
     killable.kill();
     let event = soon("its session ends", events.next()).await;
-    assert!(matches!(event, Some(GroupEvent::Left(member)) if member.id() == dead.id()));
+    assert_matches!(event, Some(GroupEvent::Left(member)) if member.id() == dead.id());
     assert_eq!(values(&coordinator.group("one").members().await.expect("answered")), ["alive"]);
     assert!(alive.is_held() && !dead.is_held());
     alive.release().await.expect("released");
@@ -254,17 +255,14 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     let last = coordinator.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;
-        assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == expected.id()));
+        assert_matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == expected.id());
     }
     assert_eq!(values(&coordinator.group("one").members().await.expect("answered")), ["a", "b"]);
 
     session.close().await;
     last.set_value("still b").await.expect("changed");
     let event = soon("an event", events.next()).await;
-    assert!(
-        matches!(event, Some(GroupEvent::Changed(seen)) if seen.id() == last.id()),
-        "the foreign entry causes no event"
-    );
+    assert_matches!(event, Some(GroupEvent::Changed(seen)) if seen.id() == last.id(), "the foreign entry causes no event");
 
     member.release().await.expect("released");
     last.release().await.expect("released");

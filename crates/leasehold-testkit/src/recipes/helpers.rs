@@ -1,5 +1,6 @@
 //! Helpers shared by several recipe suites.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +138,7 @@ impl ForeignEntry {
         let value = Bytes::from_static(b"\xff not a holder's");
         let entry = NewEntry { attempt, mode, value, only_if_free: false };
         let enqueued = queue.enqueue(entry).await.expect("the service is reachable");
-        assert!(matches!(enqueued, EnqueueOutcome::Placed { .. }), "{enqueued:?}");
+        assert_matches!(enqueued, EnqueueOutcome::Placed { .. });
         Self { queue, attempt }
     }
 

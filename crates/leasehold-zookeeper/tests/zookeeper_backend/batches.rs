@@ -1,5 +1,6 @@
 //! Concurrent locks of a session. Their writes share transactions but stay independent.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -179,7 +180,7 @@ async fn a_batch_never_writes_a_try_lock_to_a_busy_queue() {
     drop(busy);
 
     let mut outcomes = soon(join_all(attempts)).await.into_iter().map(Result::unwrap);
-    assert!(matches!(outcomes.next(), Some(EnqueueOutcome::Busy)));
+    assert_matches!(outcomes.next(), Some(EnqueueOutcome::Busy));
     assert!(outcomes.all(|outcome| matches!(outcome, EnqueueOutcome::Placed { .. })));
     assert_eq!(outside.check_stat(&directory).await.unwrap(), before);
 }

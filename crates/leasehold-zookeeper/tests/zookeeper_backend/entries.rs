@@ -1,5 +1,6 @@
 //! Entries: positions, orders, changes and cleanup.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -283,10 +284,10 @@ async fn values_are_accepted_up_to_exactly_the_size_limit() {
     let x = ids.next();
     let large = |bytes| leasehold_core::backend::NewEntry { value: vec![7; bytes].into(), ..entry(x) };
     assert_eq!(kind(queue.enqueue(large(most + 1)).await), BackendErrorKind::TooLarge);
-    assert!(matches!(queue.enqueue(large(most)).await.unwrap(), EnqueueOutcome::Placed { .. }));
+    assert_matches!(queue.enqueue(large(most)).await.unwrap(), EnqueueOutcome::Placed { .. });
     let change =
         UpdateEntry { attempt: x, mode: Mode::Shared, value: vec![8; most].into(), if_version: None };
-    assert!(matches!(queue.update_entry(change).await.unwrap(), UpdateEntryOutcome::Done { .. }));
+    assert_matches!(queue.update_entry(change).await.unwrap(), UpdateEntryOutcome::Done { .. });
     assert_eq!(queue.entries().await.unwrap()[0].value.len(), most);
 }
 

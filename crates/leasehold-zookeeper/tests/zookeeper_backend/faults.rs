@@ -1,5 +1,6 @@
 //! Lost replies, late requests, and many waiters.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -254,7 +255,7 @@ async fn try_lock_retried_after_a_lost_reply_leaves_no_entry_if_busy() {
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
 
-    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy));
+    assert_matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy);
     assert_eq!(attempts(&*qb).await.len(), 1);
 }
 

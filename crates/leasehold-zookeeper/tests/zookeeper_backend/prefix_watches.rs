@@ -1,5 +1,7 @@
 //! Watching the registers under a prefix.
 
+use std::assert_matches;
+
 use leasehold::register::{RegisterEvent, RegisterMapStream};
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::{KeyKind, KeyPath};
@@ -38,7 +40,7 @@ async fn many_registers_are_read_in_batches_even_by_a_read_only_client() {
         writer.register("a7").write("new").await.unwrap();
 
         let events = soon(stream.next()).await.unwrap();
-        assert!(matches!(&events[..], [RegisterEvent::Put(name, _)] if name == "a7"), "{events:?}");
+        assert_matches!(&events[..], [RegisterEvent::Put(name, _)] if name == "a7");
         let requests = log.take();
         assert!(requests.contains(&Request::AddWatch));
         // A stalled machine can make the client reconnect and start over.
@@ -64,7 +66,7 @@ async fn a_denied_register_is_unreadable_until_its_acl_changes() {
 
     operator.set_acl(&node, &Acls::anyone_all(), None).await.unwrap();
     let events = soon(stream.next()).await.unwrap();
-    assert!(matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.value == "secret"), "{events:?}");
+    assert_matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.value == "secret");
 }
 
 #[tokio::test]
@@ -77,6 +79,6 @@ async fn a_prefix_is_polled_without_persistent_watches() {
         coordinator.register("a").write(value).await.unwrap();
 
         let events = soon(stream.next()).await.unwrap();
-        assert!(matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.value == value), "{events:?}");
+        assert_matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.value == value);
     }
 }

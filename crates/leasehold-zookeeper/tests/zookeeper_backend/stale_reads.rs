@@ -1,5 +1,6 @@
 //! Changes on a leader that serves stale reads, even after a `sync`.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +139,7 @@ async fn an_update_with_a_single_attempt_starts_from_the_current_value() {
 
     let updated = register.update_for(Duration::ZERO, |_| Some("new".into())).await.unwrap();
 
-    assert!(matches!(updated, Updated::Written(_)));
+    assert_matches!(updated, Updated::Written(_));
     assert_eq!(log.take().first(), Some(&Check));
 }
 

@@ -1,5 +1,6 @@
 //! The reports of a partition's member.
 
+use std::assert_matches;
 use std::future::pending;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ async fn offering_failing_items_alerts_once_and_the_gauge_resets_on_exit() {
 
     assert_eq!((gauge(), coordinator.status().borrow().offering_members), (0.0, 0));
     assert_eq!(test_service.trace.event("items offered").fields["lock"], "sync");
-    assert!(matches!(recorded.lock().unwrap()[..], [Alert::ItemsOffered { .. }]));
+    assert_matches!(recorded.lock().unwrap()[..], [Alert::ItemsOffered { .. }]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,7 +59,7 @@ async fn items_that_stay_unclaimed_are_reported_once() {
 
     assert_eq!((gauge(), coordinator.status().borrow().unclaimed_items), (0.0, 0));
     assert_eq!(test_service.trace.event("items unclaimed").fields["count"], "2");
-    assert!(matches!(recorded.lock().unwrap()[..], [Alert::ItemsUnclaimed { count: 2, .. }]));
+    assert_matches!(recorded.lock().unwrap()[..], [Alert::ItemsUnclaimed { count: 2, .. }]);
 }
 
 #[tokio::test(start_paused = true)]

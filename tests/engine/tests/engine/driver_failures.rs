@@ -1,5 +1,6 @@
 //! Backends that panic, and runtimes that shut down before their coordinator.
 
+use std::assert_matches;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::atomic::Ordering::SeqCst;
@@ -89,5 +90,5 @@ async fn runtime_shutdown_closes_the_coordinator_and_reports_the_loss() {
     let after_loss = soon(status.wait_for(|status| status.session.is_none())).await.unwrap();
     assert_eq!(after_loss.state, SessionState::Closed);
     assert!(after_loss.last_loss.is_some());
-    assert!(matches!(soon(alerts.recv()).await, Some(Alert::SessionLost { .. })));
+    assert_matches!(soon(alerts.recv()).await, Some(Alert::SessionLost { .. }));
 }

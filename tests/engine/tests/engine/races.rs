@@ -1,6 +1,7 @@
 //! Deterministic reproductions of rare races, over the memory service. Time is paused, except in
 //! tests of a blocked thread.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -77,7 +78,7 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
     let guard = coordinator.mutex("one").lock().await.unwrap();
     inject(&service, Operation::Withdraw, Fault::LoseRequest);
     let released = timeout(REQUEST_TIMEOUT + millis(2), guard.release()).await;
-    assert!(matches!(&released, Ok(Err(error)) if error.kind() == ErrorKind::Indeterminate), "{released:?}");
+    assert_matches!(&released, Ok(Err(error)) if error.kind() == ErrorKind::Indeterminate);
     assert_eq!(entries(&service), 1);
     service.clear_on_call();
     sleep(REQUEST_TIMEOUT).await;

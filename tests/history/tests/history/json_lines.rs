@@ -1,5 +1,6 @@
 //! Histories as JSON lines, and the program that checks them.
 
+use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
@@ -63,7 +64,7 @@ fn per_process_files_merge_into_one_history() {
     report.assert_sound();
     assert_eq!((report.events, report.grants), (80, 20));
 
-    assert!(matches!(read_files([dir.path().join("none")]), Err(ReadError::File { .. })));
+    assert_matches!(read_files([dir.path().join("none")]), Err(ReadError::File { .. }));
 }
 
 #[test]

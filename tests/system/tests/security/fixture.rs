@@ -1,5 +1,6 @@
 //! A lock lifecycle shared by all security setups, and helpers for refused connections.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold::tls::TlsErrorKind;
@@ -108,7 +109,7 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     end(&session).await;
     let reason = soon(guard.lost()).await.reason();
     use LossReason::{DeadlinePassed, EntryRemoved, SessionEnded};
-    assert!(matches!(reason, SessionEnded | EntryRemoved | DeadlinePassed), "{reason:?}");
+    assert_matches!(reason, SessionEnded | EntryRemoved | DeadlinePassed);
 
     soon(mutex.lock()).await.unwrap().release().await.unwrap();
     soon(their_mutex.lock()).await.unwrap().release().await.unwrap();

@@ -1,5 +1,6 @@
 //! ZooKeeper: TLS, client certificates, digest and SASL users, and node ACLs.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold::backend::Severity;
@@ -336,7 +337,7 @@ async fn sasl_authenticates_and_isolates_users() {
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
     drop(connect(&more).await);
     let unknown = refused(&url("nobody:app-hunter2@")).await.kind();
-    assert!(matches!(unknown, ErrorKind::PermissionDenied | ErrorKind::Unauthenticated), "{unknown:?}");
+    assert_matches!(unknown, ErrorKind::PermissionDenied | ErrorKind::Unauthenticated);
     assert!(held.is_held());
 }
 

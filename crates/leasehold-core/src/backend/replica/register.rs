@@ -139,6 +139,8 @@ impl Replica for RegisterReplica {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::tests::poll;
     use super::*;
     use crate::contract::backend_error::BackendErrorKind;
@@ -166,10 +168,10 @@ mod tests {
         assert!(poll(waiting.as_mut()).is_pending(), "the version is unchanged");
 
         register.apply(vec![at(0, 7)]);
-        assert!(matches!(poll(waiting), Poll::Ready(Ok(0))));
+        assert_matches!(poll(waiting), Poll::Ready(Ok(0)));
 
         register.apply(vec![at(9, 9), at(8, 8)]);
-        assert!(matches!(poll(pin!(register.changed(0))), Poll::Ready(Ok(9))), "8 is older");
+        assert_matches!(poll(pin!(register.changed(0))), Poll::Ready(Ok(9)), "8 is older");
     }
 
     #[test]
@@ -180,7 +182,7 @@ mod tests {
         assert!(poll(waiting.as_mut()).is_pending());
 
         register.load(register.known_revision(), at(6, 8));
-        assert!(matches!(poll(waiting), Poll::Ready(Ok(6))), "the version differs");
+        assert_matches!(poll(waiting), Poll::Ready(Ok(6)), "the version differs");
 
         let mut waiting = pin!(register.changed(6));
         assert!(poll(waiting.as_mut()).is_pending());

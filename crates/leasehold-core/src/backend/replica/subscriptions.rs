@@ -342,6 +342,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeSet;
 
     use futures_util::{FutureExt, StreamExt};
@@ -398,10 +399,10 @@ mod tests {
         tokio::spawn(task);
 
         let mut existing = subscriptions.subscribe("a".to_owned());
-        assert!(matches!(existing.next().await, Some(WatchEvent::Denied(_))));
+        assert_matches!(existing.next().await, Some(WatchEvent::Denied(_)));
 
         let mut later = subscriptions.subscribe("a".to_owned());
-        assert!(matches!(later.next().await, Some(WatchEvent::Resync)));
+        assert_matches!(later.next().await, Some(WatchEvent::Resync));
     }
 
     #[tokio::test(start_paused = true)]
@@ -415,15 +416,15 @@ mod tests {
         let mut kept = subscribe("kept");
         let again = subscribe("again");
         let mut secret = subscribe("secret");
-        assert!(matches!(kept.next().await, Some(WatchEvent::Resync)));
-        assert!(matches!(secret.next().await, Some(WatchEvent::Denied(_))));
+        assert_matches!(kept.next().await, Some(WatchEvent::Resync));
+        assert_matches!(secret.next().await, Some(WatchEvent::Denied(_)));
 
         drop((again, subscribe("kept"), subscribe("brief")));
         let mut again = subscribe("again");
         let mut secret = subscribe("secret");
         until_idle().await;
-        assert!(matches!(again.next().now_or_never(), Some(Some(WatchEvent::Resync))));
-        assert!(matches!(secret.next().now_or_never(), Some(Some(WatchEvent::Denied(_)))));
+        assert_matches!(again.next().now_or_never(), Some(Some(WatchEvent::Resync)));
+        assert_matches!(secret.next().now_or_never(), Some(Some(WatchEvent::Denied(_))));
 
         *recorder.requests.lock() = 0;
         let many: Vec<_> = (0..10 * MAX_BATCH_SIZE).map(|number| subscribe(&number.to_string())).collect();

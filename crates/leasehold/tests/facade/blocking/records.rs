@@ -1,5 +1,6 @@
 //! Tests of blocking registers, counters, barriers, latches and `Once`.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -148,7 +149,7 @@ fn a_prefix_is_followed_until_the_shutdown() {
     let version = open(&service).register("a/1").write("value").unwrap();
 
     let events = changes.next_for(TIMEOUT).unwrap().expect("in time");
-    assert!(matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.version == version), "{events:?}");
+    assert_matches!(&events[..], [RegisterEvent::Put(_, seen)] if seen.version == version);
     assert!(changes.current().keys().eq(["a/1"]));
 
     coordinator.shutdown(TIMEOUT).unwrap();

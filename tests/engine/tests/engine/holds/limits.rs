@@ -1,5 +1,6 @@
 //! Minimum and maximum hold times.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold::admin::{Recipe, Released};
@@ -196,7 +197,7 @@ async fn shutdown_waits_for_min_hold_up_to_the_grace_period() {
     let (released, took) = timed(releasing).await;
     assert_about(took, Duration::ZERO);
     let unknown = released.unwrap();
-    assert!(matches!(&unknown, Err(error) if error.kind() == ErrorKind::Indeterminate), "{unknown:?}");
+    assert_matches!(&unknown, Err(error) if error.kind() == ErrorKind::Indeterminate);
     assert_eq!(entries(&service), 1, "the entry stays as long as possible");
     sleep(TTL + TICK).await;
     assert!(service.is_empty(), "the entry expires with the session");

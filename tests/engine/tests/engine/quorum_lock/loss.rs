@@ -1,5 +1,6 @@
 //! Loss of the quorum lock, and its notification.
 
+use std::assert_matches;
 use std::sync::mpsc;
 
 use leasehold::composite::QuorumLock;
@@ -324,7 +325,7 @@ async fn loss_after_a_member_shuts_down_is_not_reported_as_released() {
         assert!(guard.is_held());
         members.0[expired].expire_sessions();
         let reason = guard.lost().await.reason();
-        assert!(matches!(reason, LossReason::SessionEnded | LossReason::EntryRemoved), "{reason:?}");
+        assert_matches!(reason, LossReason::SessionEnded | LossReason::EntryRemoved);
         assert_eq!(guard.release().await.unwrap_err().loss_reason(), Some(reason));
     }
 }

@@ -1,5 +1,6 @@
 //! Requests for entries that the service has lost, on every service.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,12 +67,12 @@ impl Holder {
     async fn assert_cannot_write(&self) {
         let wrote =
             self.ask(async || self.session.write(&register("r"), guarded_write(&self.held)).await).await;
-        assert!(matches!(wrote, Ok(RegisterWriteOutcome::NotHeld) | Err(_)), "{wrote:?}");
+        assert_matches!(wrote, Ok(RegisterWriteOutcome::NotHeld) | Err(_));
     }
 
     async fn assert_cannot_read(&self) {
         let found = self.ask(async || self.queue.entry(self.held.attempt).await).await;
-        assert!(matches!(found, Ok(None) | Err(_)), "{found:?}");
+        assert_matches!(found, Ok(None) | Err(_));
     }
 }
 

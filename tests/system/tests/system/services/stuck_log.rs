@@ -1,5 +1,6 @@
 //! A subscriber that never returns from leasehold's events, on every service.
 
+use std::assert_matches;
 use std::sync::{Once, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -54,7 +55,7 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
         let broken = holder.mutex("a").lock().await.unwrap();
         let kept = holder.mutex("b").lock().await.unwrap();
         rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "a test").await.unwrap();
-        assert!(matches!(broken.lost().await.reason(), LossReason::ForceReleased | LossReason::EntryRemoved));
+        assert_matches!(broken.lost().await.reason(), LossReason::ForceReleased | LossReason::EntryRemoved);
 
         sleep(holder.status().borrow().ttl.unwrap() * 3 / 2).await;
         assert!(kept.is_held() && is_busy(rival.mutex("b").try_lock().await));
