@@ -10,8 +10,8 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
     let mut page = format!(
         "# The cost of a lock: {}\n\n\
          Written by `leasehold-bench`; its [README](../README.md) describes the method. The figures are\n\
-         medians of the turns, with the range of the main figure. Each row names the version of leasehold\n\
-         and the [run](#the-runs) that measured it.\n",
+         medians of the turns, with the range of the main figure. Each row names the [run](#the-runs) that\n\
+         measured it, and also the version of leasehold if that differs within the table.\n",
         options::name(service)
     );
     for setting in results.runs.iter().map(|run| run.setting).collect::<BTreeSet<_>>() {
@@ -66,19 +66,33 @@ fn measurements(results: &Results, setting: Setting, works: &[Work]) -> String {
                 let mut heads = Vec::from_iter(size.map(|size| size.0));
                 heads.push("peer");
                 heads.extend(row.medians.iter().map(|(name, _)| name.as_str()));
-                heads.extend(["version", "run"]);
+                heads.extend(["run", "version"]);
                 lines.push(heads.into_iter().map(str::to_owned).collect());
             }
 
             let mut line = Vec::from_iter(size.map(|size| size.1.to_string()));
             line.push(row.peer.clone());
             line.extend((0..row.medians.len()).map(|column| cell(row, column)));
-            line.extend([run.version().to_owned(), (index + 1).to_string()]);
+            line.extend([(index + 1).to_string(), run.version().to_owned()]);
             lines.push(line);
         }
     }
 
+    remove_uniform_last_column(&mut lines);
     table(&lines)
+}
+
+/// If all rows below the heads end with the same cell, removes that column and returns the cell.
+pub(crate) fn remove_uniform_last_column(rows: &mut [Vec<String>]) -> Option<String> {
+    let first = rows.get(1)?.last()?.clone();
+    if rows[1..].iter().any(|row| row.last() != Some(&first)) {
+        return None;
+    }
+
+    for row in rows {
+        row.pop();
+    }
+    Some(first)
 }
 
 /// Formats one of a row's figures. The overview uses this too, so it rounds in the same way.
@@ -149,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_names_its_version_and_run() {
+    fn each_row_names_its_run_and_versions_appear_where_they_differ() {
         let run = |version: &str, work, turns: &[(f64, f64)]| {
             let facts = vec![("processor".into(), "abacus".into()), ("leasehold".into(), version.into())];
             let samples = turns.iter().map(|&(speed, requests)| {
@@ -161,10 +175,12 @@ mod tests {
         let runs = vec![
             run("old", Work::AtOnce(50), &[(10.0, 2.0), (20.0, 3.0)]),
             run("new", Work::AtOnce(9), &[(900.0, 0.0)]),
+            run("new", Work::Held(7), &[(700.0, 0.0)]),
         ];
         let page = page(Service::Redis, &Results { runs }).replace(' ', "");
-        assert!(page.contains("|9|ours|900|0|new|2|\n|50|ours|15.0(10.0–20.0)|2.50|old|1|\n"), "{page}");
-        assert!(page.ends_with("|1|old|\n|2|new|\n"), "{page}");
+        assert!(page.contains("|9|ours|900|0|2|new|\n|50|ours|15.0(10.0–20.0)|2.50|1|old|\n"), "{page}");
+        assert!(page.contains("|7|ours|700|0|3|\n"), "{page}");
+        assert!(page.ends_with("|1|old|\n|2|new|\n|3|new|\n"), "{page}");
         assert_eq!(page.matches("abacus").count(), 1, "{page}");
     }
 }

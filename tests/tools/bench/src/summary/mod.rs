@@ -58,6 +58,16 @@ impl Summary {
         Ok(run.ok_or_else(|| format!("no result of {service:?}, {setting:?}, {work:?}; run all.sh"))?)
     }
 
+    /// Returns the version of leasehold that most of the results were measured with.
+    fn usual_version(&self) -> &str {
+        let runs = self.0.values().flat_map(|results| &results.runs);
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for run in runs.filter(|run| !run.version().is_empty()) {
+            *counts.entry(run.version()).or_default() += run.rows.len();
+        }
+        counts.into_iter().max_by_key(|&(_, count)| count).map_or("", |(version, _)| version)
+    }
+
     /// Returns the chart of all mutexes on a single server.
     fn chart(&self, work_ms: u64, case: &str) -> Result<String, Failure> {
         let mut panels = Vec::new();

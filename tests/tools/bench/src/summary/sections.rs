@@ -42,6 +42,7 @@ impl Summary {
         parts.push(("group", self.group()?));
         parts.push(("kubernetes", self.kubernetes()?));
         parts.push(("machine", self.processors()));
+        parts.push(("version", self.usual_version().to_owned()));
 
         let mut text = include_str!("../../templates/overview.md.in").to_owned();
         for (name, part) in parts {

@@ -1,4 +1,4 @@
-//! The overview's tables. Each row ends with the version of leasehold that was measured.
+//! The overview's tables. They only have a "Version" column if their rows differ in it.
 
 use super::{Summary, distinct, with_versions};
 use crate::Failure;
@@ -6,7 +6,7 @@ use crate::contest::{Contest, LIMIT, RATE, SHARE};
 use crate::options::Service::{self, Etcd};
 use crate::options::Setting::{self, Cluster};
 use crate::peers::Library;
-use crate::report::{cell, number, table};
+use crate::report::{cell, number, remove_uniform_last_column, table};
 use crate::results::{Run, Work};
 use crate::services::SERVER;
 
@@ -59,7 +59,7 @@ impl Summary {
             row.push(distinct(versions).join(", "));
             rows.push(row);
         }
-        Ok(table(&rows))
+        Ok(self.versioned_table(rows))
     }
 
     /// Returns a table with both sides of each ratio. A row without a title names its server. The
@@ -91,7 +91,7 @@ impl Summary {
 
         heads.push("Version");
         lines.insert(0, heads.into_iter().map(str::to_owned).collect());
-        Ok(table(&lines))
+        Ok(self.versioned_table(lines))
     }
 
     /// Returns a table without a peer, because etcd's clients are measured only with a mutex.
@@ -111,7 +111,18 @@ impl Summary {
                 run.version().to_owned(),
             ]);
         }
-        Ok(table(&rows))
+        Ok(self.versioned_table(rows))
+    }
+
+    /// Formats rows that end with their version. If they all have the same one, the column is left
+    /// out, and a caption names the version unless it is the [usual one](Self::usual_version).
+    fn versioned_table(&self, mut rows: Vec<Vec<String>>) -> String {
+        match remove_uniform_last_column(&mut rows) {
+            Some(version) if version != self.usual_version() => {
+                format!("{}\nThis table shows leasehold {version}.\n", table(&rows))
+            }
+            _ => table(&rows),
+        }
     }
 
     fn compare(&self, pair: Pair, figure: Figure) -> Result<Comparison<'_>, Failure> {
@@ -168,5 +179,23 @@ mod tests {
         assert_eq!([time.ratio, rate.ratio], ["1.5×", "0.67×"]);
         assert_eq!(time.names, ["ZooKeeper 3, 3 members", "Curator 5"]);
         assert!(summary.compare(curator(Setting::Network), (Work::Free, "ms")).is_err());
+    }
+
+    #[test]
+    fn a_table_has_a_version_column_only_if_its_rows_differ() {
+        let facts = vec![("leasehold".into(), "2.0".into())];
+        let samples =
+            [Sample { work: Work::Free, peer: "leasehold".into(), values: vec![("ms".into(), 1.0)] }];
+        let runs = vec![Run { setting: Cluster, facts, rows: Row::from_samples(&samples) }];
+        let summary = Summary([(ZooKeeper, Results { runs })].into());
+        let table = |first: &str, second: &str| {
+            let rows = [["x", "Version"], ["a", first], ["b", second]];
+            summary.versioned_table(rows.map(|row| row.map(str::to_owned).to_vec()).to_vec())
+        };
+
+        let without_column = "| x |\n| - |\n| a |\n| b |\n";
+        assert_eq!(table("2.0", "2.0"), without_column);
+        assert_eq!(table("1.0", "1.0"), format!("{without_column}\nThis table shows leasehold 1.0.\n"));
+        assert!(table("1.0", "2.0").ends_with("| a | 1.0     |\n| b | 2.0     |\n"));
     }
 }
