@@ -154,6 +154,7 @@ if [ "$level" != test ]; then
     need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
     need groff-base command -v groff
     need sqlite3 command -v sqlite3
+    need patch command -v patch
 fi
 if [ "$level" = nightly ]; then
     need etcd-client command -v etcdctl
@@ -171,7 +172,6 @@ if [ "$level" = nightly ]; then
     need strace command -v "${LEASEHOLD_STRACE_BIN:-strace}"
     need util-linux command -v nsenter
     need mount command -v mount
-    need patch command -v patch
     need bindfs command -v bindfs
     need python3-venv "${LEASEHOLD_PYTHON_BIN:-python3}" -c "import ensurepip, venv"
     need prometheus command -v promtool

@@ -4,7 +4,7 @@
 #
 #     ci/verify.sh            the three stages below
 #     ci/verify.sh test       ci/test.sh
-#     ci/verify.sh checks     format, manifests, lint and documentation
+#     ci/verify.sh checks     format, manifests, mutant patches, lint and documentation
 #     ci/verify.sh rest       the remaining tests that are not ignored, except for tests/tools
 #     ci/verify.sh STEP...    only these steps; each test program of the last stage is a step
 set -euo pipefail
@@ -179,6 +179,7 @@ step layers ci/steps/layers.py
 step comment-width ci/steps/comment_width.py
 step links ci/steps/links.py
 step figures ci/steps/figures.py
+step mutant-patches ci/steps/mutants.sh --check
 step lint linted cargo check "${workspace[@]}" --all-targets
 step documentation linted documentation
 

@@ -3,6 +3,7 @@
 # sources. Each case named in the patch must fail with the bug and pass without it.
 #
 # usage: ci/steps/mutants.sh [MUTANT...]; the default is all mutants
+#        ci/steps/mutants.sh --check      only checks the patches' headers and that they still apply
 #
 # All mutants are applied to the copy, each behind a run-time switch, so one build is enough. The
 # real sources contain neither mutants nor switches.
@@ -10,7 +11,10 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly mutants=ci/mutants
-readonly work=$PWD/target/mutants
+work=$PWD/target/mutants
+# A check has its own copy, so that it doesn't disturb a run or delete its logs.
+[ "${1:-}" != --check ] || work=$PWD/target/mutants-check
+readonly work
 # The time limit per case, in seconds. A case normally fails within its own timeout, which the
 # switch sets to 20 seconds, but takes longer if a spinning mutant competes for the CPU.
 readonly case_timeout=75
@@ -54,7 +58,8 @@ copy_and_mutate() {
     local patch
     rm -rf "$work/tree" "$work/log"
     mkdir -p "$work/tree" "$work/log"
-    git ls-files -z | xargs -0 cp --parents --preserve=mode,timestamps --target-directory="$work/tree"
+    # Git would miss files that are not staged yet, and a source archive has no repository.
+    tar --create --format=posix --exclude=.git --exclude=target --exclude-caches-all . | tar --extract --directory="$work/tree"
     # Change the version, so the copy's build does not overwrite the build of the real sources.
     sed -i 's/^version = "\(.*\)"$/version = "\1+mutants"/' "$work/tree/Cargo.toml"
     sed -i '/^name = "leasehold/{n;s/"$/+mutants"/}' "$work/tree/Cargo.lock"
@@ -129,6 +134,12 @@ if [ "${1:-}" = --judge ]; then
     exit
 fi
 
+is_check=false
+if [ "${1:-}" = --check ]; then
+    is_check=true
+    shift
+fi
+
 chosen=("$@")
 [ ${#chosen[@]} -gt 0 ] || mapfile -t chosen < <(names)
 for name in "${chosen[@]}"; do
@@ -138,6 +149,12 @@ for name in "${chosen[@]}"; do
 done
 
 copy_and_mutate
+if $is_check; then
+    rm -rf "$work"
+    echo "the patches of ${#chosen[@]} mutants apply"
+    exit
+fi
+
 started=$SECONDS
 build
 printf 'built in %d s\n' $((SECONDS - started))
