@@ -10,15 +10,15 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
-//! | `util` | clocks, random numbers, backoff, timeouts |
-//! | `contract` | `LockBackend`, `Session`, `Queue`, their values, the local deadline |
+//! | `util` | clocks, backoff, timeouts, wait lists, file locks and safe text for logs |
+//! | `contract` | `LockBackend`, `Session`, `Queue`, keys, tokens, renewals, the local deadline |
 //! | `error` | the [`Error`] that applications see |
 //! | `url` | `ServiceUrl`, `Scheme` and passwords |
 //! | `endpoints` | server addresses and the order in which to try them |
 //! | `observability` | spans, events, metrics, alerts and the status |
 //! | `rules` | pure functions that decide which entries in a queue are granted |
 //! | `engine` | the tasks that keep a session alive and acquire and hold locks |
-//! | `client` | the [`Coordinator`], and the operations that recipes are built from |
+//! | `client` | the [`Coordinator`]; guards, requests, watchers and loops for the recipes |
 //! | `admin` | lists of contenders, release requests, forced releases |
 //! | `recipes` | [`Mutex`], [`RwLock`], [`Semaphore`], [`Election`] and the others |
 //! | `fencing` | token checks for the protected resource |
@@ -54,6 +54,24 @@
 //! In the public API, a *replica* is one of the application's processes, and *attempts* are the
 //! runs of a scheduled job.
 //!
+//! # The parts of a hold
+//!
+//! Once a lock is granted, the application and a task on the driver share its state:
+//!
+//! ```text
+//! MutexGuard → HeldGuard → Grant ── commands ──→ HoldTask → the entry in the service
+//!                            ↓                      ↓
+//!                          Held ───────────────→ HoldState
+//! ```
+//!
+//! - A recipe's guard wraps a `HeldGuard`, which keeps the coordinator open and owns the `Grant`.
+//! - The `Grant` asks the `HoldTask` to change or release the entry. Dropping it releases the lock.
+//! - The `HoldTask` owns the entry, watches for its loss and finally withdraws it.
+//! - The `HoldState` has the fencing token and, once the hold has ended, the reason.
+//! - A [`Held`] is a cloneable view of that state, which doesn't keep the lock.
+//! - [`Hold`] is the trait that `Held` shares with [`CompositeHeld`](composite::CompositeHeld), the
+//!   view of a multi-lock or quorum lock.
+//!
 //! # Reading the source
 //!
 //! To follow `mutex.lock()`, read these files in order. Every file that involves concurrency starts
@@ -63,9 +81,11 @@
 //! 2. `engine/mod.rs` spawns the acquisition's task and finds a live session.
 //! 3. `engine/acquisition/mod.rs`, the generic recipe, enqueues an entry through
 //!    `engine/queue_entry.rs`, and `rules/fifo.rs` decides whether it is granted.
-//! 4. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
+//! 4. Every request passes through `engine/reconciliation/session.rs`, which wraps the backend's
+//!    session to limit the requests in flight and record what each waiter expects.
+//! 5. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
 //!    queue with `backend/replica/`.
-//! 5. `engine/hold_task/` monitors the lock once the caller has its guard, and
+//! 6. `engine/hold_task/` monitors the lock once the caller has its guard, and
 //!    `engine/reconciliation/` checks it against the service.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -1,4 +1,4 @@
-//! The coordinator, and the operations that recipes are built from.
+//! The coordinator, and the guards, requests, watchers and loops that recipes share.
 
 mod batch;
 pub(crate) mod builder;

@@ -1,4 +1,5 @@
-//! The traits that a backend implements, and the values that pass through them.
+//! The traits that a backend implements, and the values that pass through them. This layer also has
+//! the code that backends share to meet the contract, such as the renewal loop.
 //!
 //! The contract's numbered clauses are in [`backend`], [`session`] and [`queue`].
 

@@ -1,4 +1,4 @@
-//! Clocks, random numbers, timeouts and similar utilities, independent of locks.
+//! Building blocks that need nothing else in this crate, such as clocks, timeouts and wait lists.
 
 pub(crate) mod acquire_timeout;
 pub(crate) mod environment;
