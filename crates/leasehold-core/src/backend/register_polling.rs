@@ -2,6 +2,7 @@
 //!
 //! Only reads are sent, so dropping any of these futures has no effect.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -35,13 +36,13 @@ pub async fn poll_registers(
     followed: Followed<'_>,
     report: ReportRegisters<'_>,
 ) -> Result<(), BackendError> {
-    let mut sizer = sizer_for_unknown_values();
+    let mut sizer = PageSizer::new(1, MAX_BATCH_READS);
     loop {
         session.liveness().check_alive("watching registers")?;
 
         // The reads are current, because they follow a listing.
         let paths = session.registers(followed.kind, followed.prefix, "", usize::MAX).await?;
-        let registers = read_in_batches(session, &paths, sizer).await?;
+        let registers = read_in_batches(session, paths, sizer).await?;
 
         let batch_size = batch::size_for(value_sizes(&registers).max().unwrap_or(0));
         sizer = PageSizer::new(batch_size, batch_size);
@@ -63,7 +64,8 @@ fn pause_after(registers: &[RegisterRead], ttl: Duration) -> Duration {
     pause.max(time_to_read(value_sizes(registers).sum()))
 }
 
-/// Reads registers for a [`RegisterReport`]. The answers are [`Recency::Unconfirmed`].
+/// Reads registers for a [`RegisterReport`]. The answers are [`Recency::Unconfirmed`], and sorted
+/// by path.
 ///
 /// # Errors
 /// Returns any error except one that only concerns a single register.
@@ -74,21 +76,19 @@ pub async fn read_registers(
     session: &dyn Session,
     registers: impl IntoIterator<Item = KeyPath>,
 ) -> Result<Vec<RegisterRead>, BackendError> {
-    let paths = Vec::from_iter(registers);
-    read_in_batches(session, &paths, sizer_for_unknown_values()).await
-}
-
-/// The batches stay small, because the size of one value says little about the next, and a huge
-/// reply would hold up the session's renewals.
-fn sizer_for_unknown_values() -> PageSizer {
-    PageSizer::new(1, batch::FIRST_SIZE)
+    read_in_batches(session, Vec::from_iter(registers), PageSizer::new(1, MAX_BATCH_READS)).await
 }
 
 async fn read_in_batches(
     session: &dyn Session,
-    paths: &[KeyPath],
+    mut paths: Vec<KeyPath>,
     mut sizer: PageSizer,
 ) -> Result<Vec<RegisterRead>, BackendError> {
+    // Large values often have similar names, and a batch that is full of them would hold up the
+    // session's renewals. In a scattered order, each batch is a fair sample of the next.
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    paths.sort_by_cached_key(|path| hasher.hash_one(path));
+
     let mut found = Vec::with_capacity(paths.len());
     while let Some(next) = paths[found.len()..].chunks(sizer.start_page()).next() {
         match read_batch(session, next).await {
@@ -99,6 +99,8 @@ async fn read_in_batches(
             Err(error) => sizer.record_failure(error)?,
         }
     }
+
+    found.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
     Ok(found)
 }
 

@@ -1,6 +1,7 @@
 //! Listing and watching the registers under a prefix.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use leasehold::ErrorKind;
@@ -151,9 +152,46 @@ async fn a_batch_of_registers_that_never_arrives_is_split() {
     let backend = HookedBackend::new(service.backend(), SlowLink);
     let options = SessionOptions { clock: backend.clock(), ..session_options(TTL, REQUEST_TIMEOUT) };
     let session = backend.open_session(options).await.unwrap();
-    let paths: Vec<_> = (0..40).map(|number| register(&number.to_string())).collect();
+    let paths: Vec<_> = (10..50).map(|number| register(&number.to_string())).collect();
 
     let reads = read_registers(&*session, paths.clone()).await.unwrap();
 
     assert!(reads.iter().map(|(path, _)| path).eq(&paths));
+}
+
+/// Records how many registers of each batch have a name that starts with `blob`.
+#[derive(Clone, Default)]
+struct BlobsPerBatch(Arc<Mutex<Vec<usize>>>);
+
+#[async_trait::async_trait]
+impl BackendHooks for BlobsPerBatch {
+    async fn read_batch(
+        &self,
+        session: &dyn Session,
+        reads: &[BatchRead],
+        recency: Recency,
+    ) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
+        let is_blob = |read: &&BatchRead| match read {
+            BatchRead::Register(path) => path.last_segment().starts_with("blob"),
+            _ => false,
+        };
+        self.0.lock().unwrap().push(reads.iter().filter(is_blob).count());
+        session.read_batch(reads, recency).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registers_are_read_in_large_batches_that_scatter_similar_names() {
+    let (service, []) = setup().await;
+    let blobs = BlobsPerBatch::default();
+    let backend = HookedBackend::new(service.backend(), blobs.clone());
+    let options = SessionOptions { clock: backend.clock(), ..session_options(TTL, REQUEST_TIMEOUT) };
+    let session = backend.open_session(options).await.unwrap();
+    let name = |number| if number < 2_000 { format!("app-{number}") } else { format!("blob-{number}") };
+
+    read_registers(&*session, (0..2_200).map(|number| register(&name(number)))).await.unwrap();
+
+    let batches = blobs.0.lock().unwrap();
+    assert_eq!(batches.len(), 20);
+    assert!(batches.iter().all(|&blobs| blobs < 40), "{batches:?}");
 }
