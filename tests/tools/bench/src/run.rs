@@ -25,7 +25,7 @@ const SHORT_TURNS: usize = 4;
 const MAX_TURNS_OF_MANY: usize = 2;
 
 /// The shares of new names in `at-once-new`, in percent.
-const NEW_NAME_PERCENTAGES: [usize; 2] = [10, 100];
+pub(crate) const NEW_NAME_PERCENTAGES: [usize; 2] = [10, 100];
 
 pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
     let monitor = machine::LoadMonitor::begin();

@@ -10,6 +10,7 @@ use crate::options::Service::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
 use crate::options::Setting::{self, Cluster, Loopback, Network, Packets};
 use crate::peers::{Foreign, Library};
 use crate::results::Work;
+use crate::run::NEW_NAME_PERCENTAGES;
 
 /// The best-known client of each service.
 const PAIRS: [Pair; 7] = [
@@ -39,6 +40,7 @@ impl Summary {
         let mut parts = self.mutexes()?;
         parts.extend(self.recipes()?);
         parts.extend(self.packets()?);
+        parts.push(("at-once-new", self.many_new_names()?));
         parts.push(("group", self.group()?));
         parts.push(("kubernetes", self.kubernetes()?));
         parts.push(("machine", self.processors()));
@@ -77,6 +79,17 @@ impl Summary {
             ("recipes-etcd", self.alone_on_etcd(Network, &contests)?),
             ("new-names", self.details(pairs.map(|pair| (None, pair, (Work::NewNames, "ms"))))?),
         ])
+    }
+
+    fn many_new_names(&self) -> Result<String, Failure> {
+        let mut rows = Vec::new();
+        for (service, pair) in [("etcd", go(Network)), ("ZooKeeper", curator(Network))] {
+            for percent in NEW_NAME_PERCENTAGES {
+                let figure = (Work::AtOnceNew { percent, locks: 1_000 }, "locks/s");
+                rows.push((Some(format!("{service}, {percent}% new names")), pair, figure));
+            }
+        }
+        self.details(rows)
     }
 
     fn packets(&self) -> Result<Parts, Failure> {
