@@ -78,12 +78,8 @@ async fn hopeless_callers_do_not_harm_the_others_for_long() {
     }
 }
 
-/// Half of all replies are too late here even without the slow second, so another cap may be set by
-/// chance once the controller has rested. The load ends before that.
 #[tokio::test(start_paused = true)]
 async fn an_uneven_latency_does_not_keep_the_cap_down() {
-    const END: Duration = Duration::from_millis(5_500);
-
     for round in 1..=few_or_all(1, 10) {
         let slow = millis(500 + 23 * round)..millis(1500 + 23 * round);
         let recovered = slow.end + secs(2);
@@ -93,8 +89,8 @@ async fn an_uneven_latency_does_not_keep_the_cap_down() {
             );
         let coordinator = model.connect().await;
 
-        Load::new(Call::Dropped(millis(35)), 300, END).start(&coordinator);
-        let others = Load::new(Call::Dropped(millis(100)), 100, END).start(&coordinator).await.unwrap();
+        Load::new(Call::Dropped(millis(35)), 300, secs(7)).start(&coordinator);
+        let others = Load::new(Call::Dropped(millis(100)), 100, secs(7)).start(&coordinator).await.unwrap();
 
         let percent = others.during(recovered..).success_percent();
         assert!(percent >= 95, "{percent}% in round {round}");
