@@ -9,6 +9,7 @@
 //! 1. **There is no cap until most replies have been slow and too late for a whole *patience***,
 //!    which is the average wait of the callers that gave up. A pause, a lost reply or a distant
 //!    service doesn't qualify, because its late replies are few, arrive together or aren't slow.
+//!    Nor does an uneven latency, because the latest replies must also form an unusual [`Streak`].
 //! 2. **A *cut* sets the cap** to the number of replies that just arrived in an eighth of the
 //!    patience. Each quick reply raises it, and it is cut again once every reply has been slow for
 //!    a whole patience. The processes of a fleet see the same backlog, so they cut together.
@@ -23,6 +24,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use super::streak::Streak;
 
 /// By how many the slow and late replies must outnumber the others for the first cut.
 const MAJORITY: u32 = 4;
@@ -64,6 +67,8 @@ pub(super) struct Controller {
     /// `None` until the first reply since the last cut.
     latency: Option<Latency>,
     backlog: Option<Backlog>,
+    /// Only covers the replies that arrive without a cap.
+    streak: Streak,
     cap: Option<Cap>,
     /// No cap is set before this time.
     rests_until: Option<Instant>,
@@ -193,6 +198,8 @@ impl Controller {
                 self.rests_until = Some(now + MAX_REST.min((now - cap.set_at) * REST_FACTOR));
                 return self.lift();
             }
+        } else {
+            self.streak.record_reply(speed.is_slow);
         }
 
         let is_resting = self.rests_until.is_some_and(|time| now < time);
@@ -201,9 +208,12 @@ impl Controller {
             return;
         }
 
-        let needed = if self.cap.is_some() { MIN_RUN } else { MAJORITY };
+        let is_long_enough = match self.cap {
+            None => backlog.majority >= MAJORITY && self.streak.is_unusual(),
+            Some(_) => backlog.majority >= MIN_RUN,
+        };
         let duration = now - backlog.since;
-        if backlog.majority >= needed && duration > self.patience {
+        if is_long_enough && duration > self.patience {
             let slots = 1.0 + f64::from(backlog.replies) * (self.patience / 8).div_duration_f64(duration);
             self.cut(slots, now);
         }
@@ -231,6 +241,7 @@ impl Controller {
 
         self.latency = None;
         self.backlog = None;
+        self.streak.discard();
     }
 
     fn lift(&mut self) {

@@ -25,6 +25,7 @@
 
 mod controller;
 mod deferred;
+mod streak;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -62,6 +62,18 @@ async fn a_fleet_shares_the_whole_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_uneven_latency_does_not_hide_an_overload() {
+    let model = Model::new(|_| 100, |_, random| random.millis_in(2..=97));
+    let coordinator = model.connect().await;
+    Load::new(Call::Dropped(millis(35)), 50, secs(10)).start(&coordinator).await.unwrap();
+
+    let overload = Load::new(Call::Dropped(LIMIT), 300, secs(12)).start(&coordinator).await.unwrap();
+
+    let per_second = overload.during(secs(6)..).successes() / 6;
+    assert!(per_second >= 80, "{per_second} of 100");
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_shedding_nearly_every_call_fails() {
     for call in [Call::Timed(LIMIT), Call::DroppedFlight(LIMIT)] {
         let percent = useful_percent(call, 1, 50, 2, false).await;

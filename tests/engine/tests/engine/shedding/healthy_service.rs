@@ -60,6 +60,28 @@ async fn a_latency_just_below_the_timeout_fails_no_call() {
     }
 }
 
+/// At least half of the replies are too late, so long runs of late ones occur by chance.
+#[tokio::test(start_paused = true)]
+async fn an_uneven_latency_does_not_harm_the_patient_callers() {
+    let latencies: [fn(&SeededRng) -> Duration; 3] = [
+        |random| random.millis_in(2..=97),
+        |random| millis(random.pick(&[2, 80, 80])),
+        |random| exponential(random, millis(60)).clamp(millis(2), millis(97)),
+    ];
+    for latency in latencies {
+        for &scale in few_or_all(&[10][..], &[1, 10]) {
+            let model = Model::with_latency(move |_, random| latency(random) * scale);
+            let coordinator = model.connect().await;
+            let duration = few_or_all(secs(4), secs(40)) * scale;
+
+            Load::new(Call::Dropped(millis(35) * scale), 300 / scale, duration).start(&coordinator);
+            let others = Load::new(Call::Dropped(millis(110) * scale), 100 / scale, duration);
+
+            assert_eq!(others.start(&coordinator).await.unwrap().failures(), 0, "at a scale of {scale}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn lost_replies_do_not_harm_later_calls() {
     let model = Model::with_latency(|_, _| millis(2));
