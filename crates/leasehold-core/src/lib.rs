@@ -81,8 +81,9 @@
 //! 2. `engine/mod.rs` spawns the acquisition's task and finds a live session.
 //! 3. `engine/acquisition/mod.rs`, the generic recipe, enqueues an entry through
 //!    `engine/queue_entry.rs`, and `rules/fifo.rs` decides whether it is granted.
-//! 4. Every request passes through `engine/reconciliation/session.rs`, which wraps the backend's
-//!    session to limit the requests in flight and record what each waiter expects.
+//! 4. Every request for a queue or a register passes through `engine/reconciliation/session.rs`,
+//!    which wraps the backend's session to limit the requests in flight and record what each waiter
+//!    expects.
 //! 5. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
 //!    queue with `backend/replica/`.
 //! 6. `engine/hold_task/` monitors the lock once the caller has its guard, and
