@@ -20,6 +20,9 @@
 //! 5. **A cap that doesn't help is lifted too, and none is set for a while.** If replies stay too
 //!    late for several round trips, then the service is slow for another reason. Deferring calls
 //!    saves none of them, and keeps dropped `SingleFlight` calls from filling the cache.
+//! 6. **A cap that has helped first starts over, twice at most**, from a single slot. In a large
+//!    fleet, each process gets too few replies to cut in time, and one that lifted its cap would
+//!    make everyone else's replies late too.
 
 use std::time::Duration;
 
@@ -55,6 +58,15 @@ const MIN_REVIEW_PERIOD: Duration = Duration::from_secs(1);
 /// After this many round trips of late replies, a cap counts as useless. Clearing a real backlog
 /// takes fewer.
 const MAX_LATE_ROUNDS: f64 = 4.0;
+
+/// A cap has helped if this many replies in a row have been in time.
+const HELPFUL_RUN: u32 = 16;
+
+/// After this many round trips of late replies, a cap that has helped starts over.
+const RESTART_ROUNDS: f64 = 2.0;
+
+/// How often a cap may start over without helping again.
+const MAX_RESTARTS: u32 = 2;
 
 /// After a useless cap, there is none for this many times its age, up to [`MAX_REST`].
 const REST_FACTOR: u32 = 8;
@@ -106,6 +118,9 @@ struct Cap {
     usefulness: i64,
     /// The recent excess of late replies over the others, in round trips.
     late_rounds: f64,
+    /// The number of replies since the last late one.
+    timely_replies: u32,
+    restarts_left: u32,
 }
 
 impl Controller {
@@ -194,6 +209,11 @@ impl Controller {
 
         if let Some(cap) = &mut self.cap {
             cap.record_reply(speed, is_late, in_flight);
+            if cap.late_rounds > RESTART_ROUNDS && cap.restarts_left > 0 {
+                cap.restarts_left -= 1;
+                cap.late_rounds = 0.0;
+                return self.cut(1.0, now);
+            }
             if cap.late_rounds > MAX_LATE_ROUNDS {
                 self.rests_until = Some(now + MAX_REST.min((now - cap.set_at) * REST_FACTOR));
                 return self.lift();
@@ -234,7 +254,16 @@ impl Controller {
     }
 
     fn cut(&mut self, slots: f64, now: Instant) {
-        let new = Cap { slots, set_at: now, cut_at: now, reviewed_at: now, usefulness: 0, late_rounds: 0.0 };
+        let new = Cap {
+            slots,
+            set_at: now,
+            cut_at: now,
+            reviewed_at: now,
+            usefulness: 0,
+            late_rounds: 0.0,
+            timely_replies: 0,
+            restarts_left: 0,
+        };
         let cap = self.cap.get_or_insert(new);
         cap.slots = slots;
         cap.cut_at = now;
@@ -256,6 +285,11 @@ impl Cap {
 
         let change = if is_late { 1.0 } else { -1.0 };
         self.late_rounds = (self.late_rounds + change / self.slots).max(0.0);
+
+        self.timely_replies = if is_late { 0 } else { self.timely_replies.saturating_add(1) };
+        if self.timely_replies >= HELPFUL_RUN {
+            self.restarts_left = MAX_RESTARTS;
+        }
 
         let is_in_use = self.slots as usize <= in_flight * 2 + HEADROOM;
         if !speed.is_slow && !speed.is_draining && is_in_use {

@@ -61,6 +61,20 @@ async fn a_fleet_shares_the_whole_capacity() {
     }
 }
 
+/// Each process gets only two replies per time limit, so it learns of a backlog late.
+#[tokio::test(start_paused = true)]
+async fn a_large_fleet_keeps_serving_through_a_long_overload() {
+    let processes = few_or_all(10, 50);
+    let capacity = 4 * processes;
+    let model = Model::with_capacity(capacity);
+    let coordinators = join_all((0..processes).map(|_| model.connect())).await;
+
+    let overload = Load::new(Call::Timed(LIMIT), 2 * capacity, secs(90)).spread_over(coordinators);
+
+    let percent = 100 * overload.await.unwrap().during(secs(30)..).successes() as u32 / (60 * capacity);
+    assert!(percent >= 70, "{percent}%");
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_uneven_latency_does_not_hide_an_overload() {
     let model = Model::new(|_| 100, |_, random| random.millis_in(2..=97));

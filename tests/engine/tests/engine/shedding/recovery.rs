@@ -97,6 +97,22 @@ async fn an_uneven_latency_does_not_keep_the_cap_down() {
     }
 }
 
+/// The cap has helped until then, but must not outlast the overload.
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_after_an_overload_ends_on_a_distant_leader() {
+    let failover = secs(8);
+    let model = Model::new(
+        move |time| if time < failover { 100 } else { AMPLE },
+        move |time, _| if time < failover { Duration::ZERO } else { millis(600) },
+    );
+    let coordinator = model.connect().await;
+
+    Load::new(Call::Dropped(millis(500)), 200, secs(22)).start(&coordinator);
+    let others = Load::new(Call::Dropped(millis(800)), 20, secs(22)).start(&coordinator).await.unwrap();
+
+    assert_eq!(others.during(secs(20)..).failures(), 0);
+}
+
 /// Returns a service that can only grant 50 locks per second during `slow`.
 fn with_slow_spell(slow: Range<Duration>) -> Model {
     Model::new(move |time| if slow.contains(&time) { 50 } else { AMPLE }, |_, _| millis(5))
