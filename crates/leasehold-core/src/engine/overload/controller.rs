@@ -20,9 +20,10 @@
 //! 5. **A cap that doesn't help is lifted too, and none is set for a while.** If replies stay too
 //!    late for several round trips, then the service is slow for another reason. Deferring calls
 //!    saves none of them, and keeps dropped `SingleFlight` calls from filling the cache.
-//! 6. **A cap that has helped first starts over, twice at most**, from a single slot. In a large
-//!    fleet, each process gets too few replies to cut in time, and one that lifted its cap would
-//!    make everyone else's replies late too.
+//! 6. **A small cap that has helped first starts over, twice at most**, from a single slot. In a
+//!    large fleet, each process gets too few replies to cut in time, and one that lifted its cap
+//!    would make everyone else's replies late too. The cap loses this right once it grows large or
+//!    stops shedding, or it would outlive every slow spell of a healthy service.
 
 use std::time::Duration;
 
@@ -59,11 +60,14 @@ const MIN_REVIEW_PERIOD: Duration = Duration::from_secs(1);
 /// takes fewer.
 const MAX_LATE_ROUNDS: f64 = 4.0;
 
-/// A cap has helped if this many replies in a row have been in time.
+/// A cap has helped if this many replies in a row have been in time, while other callers gave up.
 const HELPFUL_RUN: u32 = 16;
 
 /// After this many round trips of late replies, a cap that has helped starts over.
 const RESTART_ROUNDS: f64 = 2.0;
+
+/// A larger cap gets enough replies for a cut before it would start over.
+const MAX_RESTART_SLOTS: f64 = MIN_RUN as f64 / RESTART_ROUNDS;
 
 /// How often a cap may start over without helping again.
 const MAX_RESTARTS: u32 = 2;
@@ -120,6 +124,7 @@ struct Cap {
     late_rounds: f64,
     /// The number of replies since the last late one.
     timely_replies: u32,
+    replies_since_give_up: u32,
     restarts_left: u32,
 }
 
@@ -173,6 +178,7 @@ impl Controller {
         self.patience = match &mut self.cap {
             Some(cap) => {
                 cap.usefulness += REPLIES_PER_GIVE_UP;
+                cap.replies_since_give_up = 0;
 
                 // One caller that has waited for hours must not make everyone wait longer.
                 let longest = self.patience * 4 + Duration::from_millis(1);
@@ -262,6 +268,7 @@ impl Controller {
             usefulness: 0,
             late_rounds: 0.0,
             timely_replies: 0,
+            replies_since_give_up: 0,
             restarts_left: 0,
         };
         let cap = self.cap.get_or_insert(new);
@@ -287,7 +294,10 @@ impl Cap {
         self.late_rounds = (self.late_rounds + change / self.slots).max(0.0);
 
         self.timely_replies = if is_late { 0 } else { self.timely_replies.saturating_add(1) };
-        if self.timely_replies >= HELPFUL_RUN {
+        self.replies_since_give_up = self.replies_since_give_up.saturating_add(1);
+        if self.slots > MAX_RESTART_SLOTS || self.replies_since_give_up >= HELPFUL_RUN {
+            self.restarts_left = 0;
+        } else if self.timely_replies >= HELPFUL_RUN {
             self.restarts_left = MAX_RESTARTS;
         }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
-use super::model::{AMPLE, Call, Load, Model, uniform};
+use super::model::{AMPLE, Call, LIMIT, Load, Model, uniform};
 use crate::fixture::*;
 
 /// Asserts that no call fails from 1.5 s after the trouble has ended.
@@ -94,6 +94,19 @@ async fn an_uneven_latency_does_not_keep_the_cap_down() {
 
         let percent = others.during(recovered..).success_percent();
         assert!(percent >= 95, "{percent}% in round {round}");
+    }
+}
+
+/// Half of the calls fail in any case.
+#[tokio::test(start_paused = true)]
+async fn recurring_slow_spells_do_not_keep_the_cap_down() {
+    for &rate in few_or_all(&[30][..], &[30, 120]) {
+        let model = Model::with_latency(|time, _| millis(if time.as_secs() % 10 < 5 { 300 } else { 800 }));
+        let load = Load::new(Call::Timed(LIMIT), rate, secs(120));
+
+        let percent = load.start(&model.connect().await).await.unwrap().during(secs(40)..).success_percent();
+
+        assert!(percent >= 35, "{percent}% of {rate} calls per second");
     }
 }
 
