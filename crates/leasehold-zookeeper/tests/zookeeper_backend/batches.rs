@@ -290,7 +290,6 @@ async fn a_batch_whose_reply_is_lost_is_applied_once() {
 async fn a_batch_is_applied_once_despite_a_failover() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let follower = (cluster.leader().await + 1) % 3;
-    // The proxy keeps accepting connections while its server is down.
     let proxy = Proxy::start(&cluster.node(follower).endpoint()).await;
     let setup = Setup::on(proxy.endpoint()).await;
     let fail_over = async || {
