@@ -165,6 +165,24 @@ async fn cancelled_try_lock_leaves_no_entry() {
     }
 }
 
+/// The call gives up while the reply to its enqueue is in flight. Its entry is in the queue like
+/// any other, so it also blocks the coordinator's own calls.
+#[tokio::test(start_paused = true)]
+async fn a_timed_out_call_keeps_the_lock_busy_until_its_entry_is_removed() {
+    let (service, [coordinator, other]) = setup().await;
+    inject_once(&service, Operation::Enqueue, Fault::DelayReply(millis(700)));
+    let mutex = coordinator.mutex("one");
+
+    let error = mutex.try_lock_for(millis(100)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(is_busy(other.mutex("one").try_lock().await));
+    assert!(is_busy(mutex.try_lock_for(millis(100)).await));
+
+    sleep(millis(500) + TICK * 5).await;
+    assert_eq!(entries(&service), 0);
+    assert!(!is_busy(mutex.try_lock().await));
+}
+
 /// The TTL is long, so that reconciliation can't remove the entry instead.
 #[tokio::test(start_paused = true)]
 async fn an_enqueue_that_is_cancelled_in_flight_is_withdrawn_promptly() {
