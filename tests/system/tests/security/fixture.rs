@@ -11,6 +11,7 @@ use leasehold_fixtures::spawn_lock;
 use leasehold_testkit::is_busy;
 pub(crate) use leasehold_testkit::soon;
 use tempfile::TempDir;
+use tokio::runtime::Handle;
 
 use crate::logs;
 
@@ -20,16 +21,25 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// Connects with long timeouts, because authentication and handshakes are slow at first when the
 /// server runs on a busy machine.
 pub(crate) async fn connect(url: &str) -> Coordinator {
-    connect_result(url).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
+    connect_result(url, None).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
+}
+
+/// Like `connect`, but uses the test's runtime. All tests share the driver thread, so heavy work on
+/// that thread would delay the other tests' renewals.
+pub(crate) async fn connect_on_own_runtime(url: &str) -> Coordinator {
+    connect_result(url, Some(Handle::current())).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
 }
 
 /// Connects, retrying until the server replies.
-async fn connect_result(url: &str) -> Result<Coordinator, Error> {
+async fn connect_result(url: &str, runtime: Option<Handle>) -> Result<Coordinator, Error> {
     logs::start_capture();
     soon(async {
         loop {
-            let builder =
+            let mut builder =
                 leasehold::builder(url)?.connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
+            if let Some(runtime) = &runtime {
+                builder = builder.runtime(runtime.clone());
+            }
             match builder.connect().await {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {}
                 answer => return answer,
@@ -41,7 +51,7 @@ async fn connect_result(url: &str) -> Result<Coordinator, Error> {
 
 /// Returns the server's refusal, and asserts that it contains no secret.
 pub(crate) async fn refused(url: &str) -> Error {
-    without_secrets(connect_result(url).await.map(drop).expect_err(url))
+    without_secrets(connect_result(url, None).await.map(drop).expect_err(url))
 }
 
 /// Asserts that the server refuses `url` with `kind`, and that the message contains `words`.

@@ -34,8 +34,8 @@ fn names(part: usize) -> impl Iterator<Item = String> {
 /// and [`soon`] would fail.
 async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
     plant(0).await;
-    let ours = connect(url).await;
-    let theirs = connect(url).await;
+    let ours = connect_on_own_runtime(url).await;
+    let theirs = connect_on_own_runtime(url).await;
     let mutex = ours.mutex("a");
     let their_mutex = theirs.mutex("a");
 
