@@ -168,19 +168,31 @@ async fn cancelled_try_lock_leaves_no_entry() {
 /// The call gives up while the reply to its enqueue is in flight. Its entry is in the queue like
 /// any other, so it also blocks the coordinator's own calls.
 #[tokio::test(start_paused = true)]
-async fn a_timed_out_call_keeps_the_lock_busy_until_its_entry_is_removed() {
-    let (service, [coordinator, other]) = setup().await;
-    inject_once(&service, Operation::Enqueue, Fault::DelayReply(millis(700)));
-    let mutex = coordinator.mutex("one");
+async fn an_abandoned_call_keeps_the_lock_busy_until_its_entry_is_removed() {
+    const REPLY_DELAY: Duration = Duration::from_millis(700);
 
-    let error = mutex.try_lock_for(millis(100)).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(is_busy(other.mutex("one").try_lock().await));
-    assert!(is_busy(mutex.try_lock_for(millis(100)).await));
+    for is_cancelled in [false, true] {
+        let (service, [coordinator, other]) = setup().await;
+        inject_once(&service, Operation::Enqueue, Fault::DelayReply(REPLY_DELAY));
+        let mutex = coordinator.mutex("one");
+        let start = Instant::now();
 
-    sleep(millis(500) + TICK * 5).await;
-    assert_eq!(entries(&service), 0);
-    assert!(!is_busy(mutex.try_lock().await));
+        if is_cancelled {
+            timeout(millis(100), mutex.lock()).await.expect_err("the reply is still in flight");
+        } else {
+            let error = mutex.try_lock_for(millis(100)).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        }
+        assert!(is_busy(other.mutex("one").try_lock().await), "cancelled: {is_cancelled}");
+        assert!(is_busy(mutex.try_lock_for(millis(100)).await), "cancelled: {is_cancelled}");
+
+        // The entry is removed as soon as the reply arrives.
+        let guard = mutex.try_lock_for(TTL).await.unwrap();
+        assert_about(start.elapsed(), REPLY_DELAY);
+        guard.release().await.unwrap();
+        assert_eq!(entries(&service), 0, "cancelled: {is_cancelled}");
+        assert!(!is_busy(mutex.try_lock().await), "cancelled: {is_cancelled}");
+    }
 }
 
 /// The TTL is long, so that reconciliation can't remove the entry instead.
