@@ -187,7 +187,7 @@ async fn an_abandoned_call_keeps_the_lock_busy_until_its_entry_is_removed() {
         assert!(is_busy(mutex.try_lock_for(millis(100)).await), "cancelled: {is_cancelled}");
 
         // The entry is removed as soon as the reply arrives.
-        let guard = mutex.try_lock_for(TTL).await.unwrap();
+        let guard = other.mutex("one").try_lock_for(TTL).await.unwrap();
         assert_about(start.elapsed(), REPLY_DELAY);
         guard.release().await.unwrap();
         assert_eq!(entries(&service), 0, "cancelled: {is_cancelled}");
