@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::checks::{
-    CheckInput, deadlines, errors, fence, leftovers, linearizability, losses, mutual_exclusion, order,
-    progress, sections, tokens, versions,
+    CheckInput, deadlines, early_expiry_spans, errors, fence, leftovers, linearizability, losses,
+    mutual_exclusion, order, progress, sections, tokens, versions,
 };
 use super::operations::History;
 use super::report::Report;
@@ -93,8 +93,8 @@ impl Checker {
     /// Declares that faults of this kind trigger a known server bug that expires live sessions.
     ///
     /// An expiry is exempt from [safe deadlines](Self::with_safe_deadlines) if it is logged during
-    /// such a fault or within the [event log's delay](Self::event_log_lag) afterwards. All other
-    /// checks still apply.
+    /// such a fault or within the [event log's delay](Self::event_log_lag) afterwards. If it is
+    /// also logged before the holder's deadline, the other checks treat it as a forced removal.
     #[must_use]
     pub fn allow_early_expiry_during(mut self, fault: &str) -> Self {
         self.early_expiry_faults.push(fault.into());
@@ -160,7 +160,8 @@ impl Checker {
     pub fn check(&self, history: &History) -> Report {
         let holds = holds::collect(history, self.grace);
         let queues = event_log::queues(history);
-        let case = CheckInput { history, holds: &holds, queues: &queues, checker: self };
+        let early_expiry_spans = &early_expiry_spans(self, history);
+        let case = CheckInput { history, holds: &holds, queues: &queues, early_expiry_spans, checker: self };
 
         let mut report = Report::count(history, &queues);
         report.violations = history.malformed();

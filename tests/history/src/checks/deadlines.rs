@@ -38,14 +38,13 @@ struct Claim {
 
 pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let sessions = session_events(input.history);
-    let exempt = early_expiry_spans(input);
 
     // A hold is identified by the event of its grant.
     let mut claims = HashMap::new();
     for hold in input.holds {
         let Some(session) = hold.session.as_deref() else { continue };
         let Some(observed) = sessions.get(&(hold.process.as_str(), session)) else { continue };
-        claims.extend(claim(input, hold, observed, &exempt).map(|claim| (hold.granted, claim)));
+        claims.extend(claim(input, hold, observed).map(|claim| (hold.granted, claim)));
     }
 
     let spans_of = |hold: &Hold| match claims.get(&hold.granted) {
@@ -57,11 +56,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
 }
 
 /// Returns the hold's claim, or `None` if it has none or only an empty one.
-fn claim(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents, exempt: &[Span]) -> Option<Claim> {
+fn claim(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> Option<Claim> {
     let history = input.history;
     let (removed, cause) = input.removal(hold)?;
-    let is_exempt = exempt.iter().any(|span| span.from <= removed && removed < span.to);
-    if cause != RemovalCause::Expired || is_exempt {
+    // An early expiry can be logged after the deadline.
+    if cause != RemovalCause::Expired || input.allows_early_expiry(removed) {
         return None;
     }
 
@@ -75,30 +74,6 @@ fn claim(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents, exempt: 
         span.to = span.to.min(history.moment(ended));
     }
     (span.from < span.to).then_some(Claim { span, deadline, renewed, expired: removed.index })
-}
-
-/// Returns the spans in which the event log may report an expiry caused by a known server bug.
-fn early_expiry_spans(input: &CheckInput<'_>) -> Vec<Span> {
-    let never = Moment { at: u64::MAX, index: usize::MAX };
-    let mut spans = HashMap::new();
-    for (index, event) in input.history.events().iter().enumerate() {
-        let moment = input.history.moment(index);
-        match &event.kind {
-            EventKind::Fault { id, kind, lasting, .. }
-                if input.checker.early_expiry_faults.contains(kind) =>
-            {
-                let to = if *lasting { never } else { moment.later(input.checker.event_log_lag) };
-                spans.insert(*id, Span { from: moment, to });
-            }
-            EventKind::Healed { id } => {
-                if let Some(span) = spans.get_mut(id) {
-                    span.to = moment.later(input.checker.event_log_lag);
-                }
-            }
-            _ => {}
-        }
-    }
-    spans.into_values().collect()
 }
 
 /// Reports a conflict with an earlier claim. Of several claims, it blames the first to expire.

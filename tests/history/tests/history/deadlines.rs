@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::Mode;
 use leasehold_history::RemovalCause::{Expired, Forced, Withdrawn};
-use leasehold_history::ViolationKind::{GrantedBeforeDeadline, TwoHolders};
+use leasehold_history::ViolationKind::{GrantedBeforeDeadline, TokenNotRising, TwoHolders};
 use leasehold_history::{Call, Checker, History, ViolationKind};
 
 use crate::script::{Hold, P, S, Script, X, checker, kinds};
@@ -164,5 +164,67 @@ fn early_expiry_is_only_allowed_around_the_declared_faults() {
     assert_verdicts(
         &checker.allow_early_expiry_during("freeze"),
         &[("during another fault", &[GrantedBeforeDeadline], |s| expire_early(s.fault(1)))],
+    );
+}
+
+/// Expires a running holder's entry, and reassigns the lock before the holder learns of it.
+fn overlap_after_expiry(script: &mut Script, notified_after_ms: u64) {
+    let a = hold(script, "a", X, 1);
+    script.entry_removed(1, Expired);
+    let b = hold(script, "b", X, 2);
+    script.wait(notified_after_ms).lost(a).release(b);
+}
+
+#[test]
+fn holder_has_the_grace_period_to_learn_of_an_allowed_early_expiry() {
+    let checker = checker()
+        .grace(Duration::from_millis(100))
+        .with_safe_deadlines()
+        .allow_early_expiry_during("partition");
+
+    assert_verdicts(
+        &checker,
+        &[
+            ("notified in time", &[], |s| overlap_after_expiry(s.fault(1), 50)),
+            ("notified too late", &[TwoHolders], |s| overlap_after_expiry(s.fault(1), 200)),
+            ("after the fault", &[GrantedBeforeDeadline, TwoHolders], |s| {
+                overlap_after_expiry(s.fault(1).heal(1).wait(10), 50)
+            }),
+            ("another permit expires later, at its deadline", &[], |s| {
+                let a = hold(s.fault(1), "a", P, 1);
+                hold(s, "b", P, 2);
+                let c = hold(s, "c", P, 3);
+                s.pause("b").entry_removed(1, Expired);
+                let d = hold(s, "d", P, 4);
+                s.lost(a).release(c).release(d).heal(1).wait(1_000).entry_removed(2, Expired);
+            }),
+        ],
+    );
+}
+
+#[test]
+fn expiry_after_the_deadline_excuses_no_overlap_and_no_stale_grant() {
+    let checker = checker()
+        .with_safe_deadlines()
+        .event_log_lag(Duration::from_millis(2_500))
+        .allow_early_expiry_during("partition");
+
+    assert_verdicts(
+        &checker,
+        &[
+            ("an overlap long before the expiry", &[TwoHolders], |s| {
+                hold(s.fault(1), "a", X, 1);
+                let b = hold(s, "b", X, 2);
+                s.release(b).entry_removed(2, Withdrawn);
+                s.pause("a").wait(1_000).entry_removed(1, Expired);
+            }),
+            ("an expired waiter is granted the lock", &[TokenNotRising], |s| {
+                let asked = s.fault(1).live("a", 1_000).invoke_acquire("a", X);
+                s.entry(1, X).wait(1_000).entry_removed(1, Expired);
+                let b = hold(s, "b", X, 2);
+                let a = s.grant_in(asked, 1, Some("s"));
+                s.lost(a).release(b);
+            }),
+        ],
     );
 }
