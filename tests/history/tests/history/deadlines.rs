@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::Mode;
 use leasehold_history::RemovalCause::{Expired, Forced, Withdrawn};
-use leasehold_history::ViolationKind::{GrantedBeforeDeadline, TokenNotRising, TwoHolders};
+use leasehold_history::ViolationKind::{GrantedBeforeDeadline, TokenNotRising, TokenRegressed, TwoHolders};
 use leasehold_history::{Call, Checker, History, ViolationKind};
 
 use crate::script::{Hold, P, S, Script, X, checker, kinds};
@@ -227,4 +227,33 @@ fn expiry_after_the_deadline_excuses_no_overlap_and_no_stale_grant() {
             }),
         ],
     );
+}
+
+#[test]
+fn allowed_early_expiry_may_be_logged_after_the_deadline() {
+    fn expiry_is_logged_late(script: &mut Script) {
+        hold(script.fault(1), "a", X, 1);
+        hold(script.pause("a"), "b", X, 2);
+        script.wait(1_000).entry_removed(1, Expired);
+    }
+    let checker = checker().with_safe_deadlines().event_log_lag(Duration::from_millis(2_500));
+
+    assert_verdicts(&checker, &[("not allowed", &[GrantedBeforeDeadline], expiry_is_logged_late)]);
+    assert_verdicts(
+        &checker.allow_early_expiry_during("partition"),
+        &[("allowed", &[], expiry_is_logged_late)],
+    );
+}
+
+#[test]
+fn fence_must_hold_after_an_allowed_early_expiry() {
+    let checker = checker().with_safe_deadlines().allow_early_expiry_during("partition");
+    let mut script = Script::default();
+    let a = hold(script.fault(1), "a", X, 1);
+    script.entry_removed(1, Expired);
+    let b = hold(&mut script, "b", X, 2);
+    script.write(b, 0, 1).write(a, 1, 2).lost(a).release(b);
+
+    let found = kinds(&checker, script.events);
+    assert_eq!(found, BTreeSet::from([TokenRegressed]));
 }

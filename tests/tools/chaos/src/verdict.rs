@@ -34,8 +34,8 @@ const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
 /// The faults that can hold up an etcd leader and then let it continue. It may then revoke leases
 /// that its successor has renewed, as described under "Versions" on the guide's etcd page.
 ///
-/// These revocations arrive up to 7 s after the fault, when the former leader's first requests time
-/// out, so the allowed delay of the event log must be longer than that.
+/// These revocations can arrive 7 s after the fault (seen with 3.4.23 and 3.7.5), so the allowed
+/// delay of the event log must be longer than that.
 const ETCD_EARLY_EXPIRY_FAULTS: [&str; 3] = ["pause-leader", "pause-server", "slow-fsync"];
 
 /// Returns the required number of faults: one per 15 seconds of the fault phase, up to five.
