@@ -125,18 +125,19 @@ impl PostgresConfig {
     ///
     /// If you set this to `true`, the backend rejects servers that have no synchronous standbys.
     /// The backend also reports that fencing tokens are durable, unless `fsync` or
-    /// `full_page_writes` is off.
+    /// `full_page_writes` is off. Grants are still [delayed](Self::accept_data_loss) after a
+    /// promotion.
     pub fn synchronous_replicas(mut self, promised: bool) -> Self {
         self.synchronous_replicas = promised;
         self
     }
 
-    /// Sets whether to grant locks straight after an asynchronous standby is promoted. Defaults to
-    /// `false`.
+    /// Sets whether to grant locks straight after a standby is promoted. Defaults to `false`.
     ///
-    /// Such a standby may have missed the latest grants, so by default nothing is granted for one
-    /// TTL. Only enable this option if you can tolerate two holders after a failover. Fencing
-    /// tokens keep increasing either way.
+    /// The standby may have missed the latest grants, so by default nothing is granted for one TTL.
+    /// Enabling this option is safe if only a standby that has confirmed every commit can be
+    /// promoted. Otherwise, a failover can give a lock two holders. Fencing tokens keep increasing
+    /// either way.
     pub fn accept_data_loss(mut self, accept: bool) -> Self {
         self.accept_data_loss = accept;
         self

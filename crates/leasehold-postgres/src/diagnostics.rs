@@ -8,6 +8,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, ClockSkew, Finding
 use tokio::time::timeout;
 use tokio_postgres::{Client, SimpleQueryRow};
 
+use crate::config::PostgresConfig;
 use crate::connection::dialer::{Dialer, Role, first_row};
 use crate::connection::route::{Route, Server};
 use crate::connection::settings::SEARCH_PATH;
@@ -31,7 +32,9 @@ SELECT split_part(current_setting('server_version'), ' ', 1) AS version,
     (extract(epoch FROM clock_timestamp()) * 1e6)::bigint AS micros,
     current_setting('fsync') AS fsync,
     current_setting('full_page_writes') AS full_page_writes,
-    current_setting('synchronous_standby_names') AS synchronous_standby_names,
+    CASE current_setting('synchronous_standby_names') WHEN '' THEN '0' ELSE coalesce(
+        substring(current_setting('synchronous_standby_names') FROM '([0-9]+)[[:space:]]*[(]'), '1')
+    END AS awaited_standbys,
     (SELECT count(*) FROM standbys) AS standbys,
     (SELECT count(*) FROM standbys WHERE sync_state = 'async') AS asynchronous_standbys,
     least(
@@ -113,8 +116,7 @@ async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) ->
     report.findings.extend(load_findings(&state)?);
 
     if role != Role::Standby {
-        let is_promised = dialer.config().has_synchronous_replicas();
-        report.findings.extend(durability_findings(&state, is_promised)?);
+        report.findings.extend(durability_findings(&state, dialer.config())?);
 
         let has_sequence = state.get::<u32>("sequences")? > 0;
         if has_sequence {
@@ -138,36 +140,37 @@ impl State {
     }
 }
 
-fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>, BackendError> {
+fn durability_findings(state: &State, config: &PostgresConfig) -> Result<Vec<Finding>, BackendError> {
     let mut findings = Vec::from_iter(crash_warning(&state.row));
-    let waits = !state.get::<String>("synchronous_standby_names")?.is_empty();
+    let awaited: u32 = state.get("awaited_standbys")?;
     let standbys: u32 = state.get("standbys")?;
-    let asynchronous = if waits { state.get("asynchronous_standbys")? } else { standbys };
+    // A standby can lag even if it is listed, unless each commit waits for all of them.
+    let can_lag = standbys > awaited || state.get::<u32>("asynchronous_standbys")? > 0;
 
-    if is_promised && !waits {
+    if config.has_synchronous_replicas() && awaited == 0 {
         findings.push(Finding::new(
             Severity::Problem,
             "synchronous_replicas=true, but the server has no synchronous standby configured",
             "set synchronous_standby_names; only remove the option if a failover may lose recent writes",
         ));
-    } else if waits && standbys == 0 {
+    } else if awaited > 0 && standbys == 0 {
         findings.push(Finding::new(
             Severity::Warning,
             "commits wait for a synchronous standby, but no standby is connected",
             "start the standby; only clear synchronous_standby_names if you won't promote that standby, \
              and none has been promoted",
         ));
-    } else if waits && asynchronous > 0 {
+    } else if can_lag {
+        let harm = if config.accepts_data_loss() {
+            "completed jobs can run again and, with accept_data_loss=true, a lock can get two holders"
+        } else {
+            "completed jobs can run again"
+        };
         findings.push(Finding::new(
             Severity::Warning,
-            "a standby is asynchronous while another is synchronous: promoting it can give a lock two holders",
-            "list the standby in synchronous_standby_names, or never promote it",
-        ));
-    } else if asynchronous > 0 {
-        findings.push(Finding::new(
-            Severity::Warning,
-            "a standby is asynchronous: promoting it can lose recent writes, so completed jobs can run again",
-            "list the standby in synchronous_standby_names",
+            format!("commits don't wait for every standby: promoting one can lose recent writes, so {harm}"),
+            "only promote a standby that has confirmed every commit, or make synchronous_standby_names \
+             wait for all of them, as in FIRST 2 (a, b)",
         ));
     }
     Ok(findings)

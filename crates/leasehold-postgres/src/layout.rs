@@ -19,9 +19,7 @@ const SERVER_QUERY: &str = "SELECT current_setting('fsync') AS fsync,
         WHERE nspname = 'leasehold' AND relname = 'layout'),
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables),
     (SELECT has_sequence_privilege(c.oid, 'UPDATE') FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-        WHERE nspname = 'leasehold' AND relname = 'revision' AND relkind = 'S') AS can_advance,
-    has_function_privilege('pg_current_wal_lsn()', 'EXECUTE')
-        AND has_function_privilege('pg_walfile_name(pg_lsn)', 'EXECUTE') AS can_read_timeline";
+        WHERE nspname = 'leasehold' AND relname = 'revision' AND relkind = 'S') AS can_advance";
 
 // The columns of `SERVER_QUERY` that have no name.
 const STANDBY_NAMES_COLUMN: usize = 2;
@@ -32,7 +30,7 @@ const PUBLICATION_COLUMN: usize = 4;
 pub(crate) struct Durability {
     pub(crate) has_synchronous_standby: bool,
     pub(crate) crash_warning: Option<Finding>,
-    pub(crate) permission_warnings: Vec<Finding>,
+    pub(crate) sequence_warning: Option<Finding>,
 }
 
 /// Returns a warning if a crash can lose commits. `row` has the settings as named columns.
@@ -53,25 +51,18 @@ pub(crate) fn crash_warning(row: &SimpleQueryRow) -> Option<Finding> {
     ))
 }
 
-/// Returns a warning for each missing permission that protects locks from a failover. `row` is the
-/// result of [`SERVER_QUERY`].
-fn permission_warnings(row: &SimpleQueryRow) -> Vec<Finding> {
-    let mut warnings = Vec::new();
-    if row.get("can_advance") == Some("f") {
-        warnings.push(Finding::new(
-            Severity::Warning,
-            "this role can't advance the fencing tokens, so they can repeat after a failover or restore",
-            "have the schema's owner run the output of `leasehold schema --grant ROLE` again",
-        ));
+/// Returns a warning if the role can't advance the sequence. `row` is the result of
+/// [`SERVER_QUERY`].
+fn sequence_warning(row: &SimpleQueryRow) -> Option<Finding> {
+    if row.get("can_advance") != Some("f") {
+        return None;
     }
-    if row.get("can_read_timeline") == Some("f") {
-        warnings.push(Finding::new(
-            Severity::Warning,
-            "this role can't recognise a promoted standby, so a failover can give a lock two holders",
-            "grant it EXECUTE on pg_current_wal_lsn and pg_walfile_name",
-        ));
-    }
-    warnings
+
+    Some(Finding::new(
+        Severity::Warning,
+        "this role can't advance the fencing tokens, so they can repeat after a failover or restore",
+        "have the schema's owner run the output of `leasehold schema --grant ROLE` again",
+    ))
 }
 
 /// Checks that the server has the declared standbys, and creates the schema if it is missing. On a
@@ -98,7 +89,7 @@ pub(crate) async fn ensure_layout(
     let durability = Durability {
         has_synchronous_standby,
         crash_warning: crash_warning(&server),
-        permission_warnings: permission_warnings(&server),
+        sequence_warning: sequence_warning(&server),
     };
 
     let has_layout = server.get(HAS_LAYOUT_COLUMN) == Some("t");

@@ -12,6 +12,8 @@ use crate::fixture::{output, status, text};
 
 const LOCK: [&str; 4] = ["run", "x", "--", "true"];
 
+const LAGGING: &str = "commits don't wait for every standby";
+
 /// Returns the number of the servers' findings with `severity` and `words`.
 async fn found(url: &str, severity: &str, words: &str) -> usize {
     count(&run_doctor(url, &[]).await.0, "server", severity, words)
@@ -61,12 +63,40 @@ async fn standby_is_skipped_and_reported() {
     assert_eq!(status(&both, &LOCK).await, Some(0));
     let (findings, _) = run_doctor(&both, &[]).await;
     assert_eq!(count(&findings, "server", "ok", ", standby"), 1, "{findings:?}");
-    assert_eq!(count(&findings, "server", "warning", "asynchronous"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "server", "warning", LAGGING), 1, "{findings:?}");
 
     primary.kill().await;
     assert_refused(&both, ["is a standby", "promote"]).await;
     query(&standby, "SELECT pg_promote()").await;
     assert_eq!(status(&both, &LOCK).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_is_reported_unless_every_commit_waits_for_it() {
+    let start = || PostgresServer::start(ServerOptions::default());
+    let (primary, first, second) = tokio::join!(start(), start(), start());
+    let url = primary.url("doctor");
+    assert_eq!(status(&url, &LOCK).await, Some(0));
+    first.follow(&primary.endpoint()).await;
+    second.follow(&primary.endpoint()).await;
+
+    for (names, states, warnings) in [
+        ("", ["async", "async"], 1),
+        ("*", ["potential", "sync"], 1),
+        ("FIRST 2 (*)", ["sync", "sync"], 0),
+        ("ANY 1 (*)", ["quorum", "quorum"], 1),
+        ("2(*)", ["sync", "sync"], 0),
+        ("any 2 (*)", ["quorum", "quorum"], 0),
+    ] {
+        query(&primary, &format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'")).await;
+        query(&primary, "SELECT pg_reload_conf()").await;
+        let streaming = "SELECT sync_state FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1";
+        until(async || query(&primary, streaming).await == states).await;
+
+        assert_eq!(found(&url, "warning", LAGGING).await, warnings, "{names}");
+        let accepting = format!("{url}&accept_data_loss=true");
+        assert_eq!(found(&accepting, "warning", "two holders").await, warnings, "{names}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,28 +13,25 @@
 //!    wait. The sequence starts at the clock and no server draws a number per microsecond, so this
 //!    passes every number that was forgotten. Going any further would break that argument for the
 //!    next restore.
-//! 4. If the timeline has changed and the previous server had no synchronous standby, a holder may
-//!    have been forgotten, or its session may wrongly look expired. The old primary stopped before
-//!    the promotion, so that holder's deadline is at most a TTL later. A session
-//!    therefore [grants nothing](IncarnationCheck::allow_grant) until its own TTL has passed since
-//!    the promotion. Renewals, releases and registers go on. A holder that reconnects sooner finds
-//!    out about its loss by reconciling, so during the delay it only renews if it also has the
-//!    connection for that.
+//! 4. If the timeline has changed, a holder may have been forgotten, or its session may wrongly
+//!    look expired. A synchronous standby doesn't rule this out, because the promoted one may be
+//!    another. The old primary stopped before the promotion, so that holder's deadline is at most a
+//!    TTL later. A session therefore [grants nothing](IncarnationCheck::allow_grant) until its own
+//!    TTL has passed since the promotion. Renewals, releases and registers go on. A holder that
+//!    reconnects sooner finds out about its loss by reconciling, so during the delay it only renews
+//!    if it also has the connection for that.
 //! 5. Without a row there is nothing to compare with, so a new database never waits.
 //! 6. The check is idempotent, and its result doesn't depend on storing the row. If the row is lost
 //!    or can't be written, the next session advances the sequence again and assumes a later
 //!    promotion. A role that can't advance the sequence or read the timeline leaves that part of
 //!    the row for another role.
-//! 7. The standbys can change without a reconnection, so the session's sweep repeats the check when
-//!    it sees that they have.
 //!
-//! A dropped check belongs either to a connection that is never used, or to a sweep whose session
-//! has ended.
+//! A dropped check belongs to a connection that is never used.
 
 use std::time::Duration;
 
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use tokio::time::Instant;
 use tokio_postgres::SimpleQueryRow;
 
@@ -52,7 +49,7 @@ pub(crate) struct IncarnationCheck(Mutex<Findings>);
 struct Findings {
     /// The [id](super::dialer::Instance::id) of the server that was checked last.
     instance_id: Option<String>,
-    has_synchronous_standby: bool,
+    has_timeline: bool,
     /// The time by which every forgotten holder has lost its lock.
     grants_from: Option<Instant>,
 }
@@ -81,14 +78,23 @@ impl IncarnationCheck {
 
         let mut findings = self.0.lock();
         findings.instance_id = Some(instance_id.to_owned());
-        findings.has_synchronous_standby = reply.is_true();
+        findings.has_timeline = reply.is_true();
         findings.grants_from = findings.grants_from.max(grants_from);
         Ok(())
     }
 
-    /// Returns `true` if the server waited for a synchronous standby at the last check.
-    pub(crate) fn has_synchronous_standby(&self) -> bool {
-        self.0.lock().has_synchronous_standby
+    /// Returns a warning if the last check couldn't read the timeline, whatever the reason.
+    pub(crate) fn timeline_warning(&self) -> Option<Finding> {
+        if self.0.lock().has_timeline {
+            return None;
+        }
+
+        Some(Finding::new(
+            Severity::Warning,
+            "this role can't recognise a promoted standby, so a failover can give a lock two holders",
+            "grant it EXECUTE on pg_current_wal_lsn and pg_walfile_name; if the service doesn't support \
+             them, make sure that its failovers keep every commit",
+        ))
     }
 
     /// Returns how much longer grants are delayed.
@@ -110,8 +116,9 @@ impl IncarnationCheck {
             "PostgreSQL at {endpoint} was promoted recently and may have forgotten a holder, so no lock \
              is granted for another {seconds}s"
         );
-        Err(BackendError::new(kind, message)
-            .with_remedy(kind, "try again later; a synchronous standby avoids this delay"))
+        let remedy = "try again later; accept_data_loss=true skips this delay, but is only safe if no \
+                      standby can be promoted without having confirmed every commit";
+        Err(BackendError::new(kind, message).with_remedy(kind, remedy))
     }
 }
 

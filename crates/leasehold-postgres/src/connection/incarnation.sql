@@ -1,6 +1,6 @@
 -- Compares the server with the last incarnation that a client saw. `incarnation.rs` has the
--- argument. The reply says whether the server has a synchronous standby, followed by the
--- microseconds since the last promotion that may have lost commits.
+-- argument. The reply says whether the timeline could be read, followed by the microseconds since
+-- the last promotion.
 --
 -- The row is outside every namespace, because a namespace escapes `!`. Its path names the
 -- incarnation, so it never conflicts with the row of a logical subscriber.
@@ -8,8 +8,9 @@
 --     path   !server/START_TIME/DATABASE_OID/SEQUENCE_FILE/REGISTERS_FILE
 --     value  timeline=00000002 synchronous=f advanced=t promoted_by=1800000000000000
 --
--- Times are in microseconds since 1970. `promoted_by` is 0 if there was no such promotion, and
--- `timeline` is empty if it is unknown.
+-- Times are in microseconds since 1970. `promoted_by` is 0 if there was no promotion, and
+-- `timeline` is empty if it is unknown. `synchronous` is part of the stored format but has no effect
+-- here. We always store `f`, with which version 0.6 waits after a promotion too.
 
 -- A standby gets this commit before any that depends on it, so there is no need to wait for one.
 SET LOCAL synchronous_commit = local;
@@ -19,7 +20,6 @@ DECLARE
     here text := concat_ws('/', '!server', (date_part('epoch', pg_postmaster_start_time()) * 1e6)::bigint,
         (SELECT datid FROM pg_stat_activity WHERE pid = pg_backend_pid()),
         pg_relation_filenode('leasehold.revision'), pg_relation_filenode('leasehold.registers'));
-    is_synchronous boolean := current_setting('synchronous_standby_names') <> '';
     can_advance boolean := has_sequence_privilege('leasehold.revision', 'UPDATE');
     has_lock boolean := false;
     timeline text; timeline_began_by timestamptz := clock_timestamp();
@@ -45,17 +45,15 @@ BEGIN
         is_advanced := is_known AND stored LIKE '% advanced=t %';
         stored_timeline := substring(stored FROM '^timeline=([0-9A-F]{8}) ');
 
-        IF timeline <> stored_timeline AND stored LIKE '% synchronous=f %' THEN
+        IF timeline <> stored_timeline THEN
             promoted_by := date_part('epoch', timeline_began_by) * 1e6;
         ELSE
             promoted_by := coalesce(substring(stored FROM ' promoted_by=([0-9]{1,18})$')::bigint, 0);
         END IF;
 
         -- A role that can't read the timeline keeps what others need to recognise a promotion.
-        updated := format('timeline=%s synchronous=%s advanced=%s promoted_by=%s',
-            coalesce(timeline, stored_timeline),
-            CASE WHEN timeline IS NULL AND stored LIKE '% synchronous=f %' THEN false ELSE is_synchronous END,
-            is_advanced OR can_advance, promoted_by);
+        updated := format('timeline=%s synchronous=f advanced=%s promoted_by=%s',
+            coalesce(timeline, stored_timeline), is_advanced OR can_advance, promoted_by);
         EXIT WHEN has_lock OR (is_known AND updated = stored);
 
         PERFORM pg_advisory_xact_lock(7235139575);
@@ -80,7 +78,7 @@ BEGIN
     END IF;
 
     -- A DO block can't return a value.
-    PERFORM set_config('leasehold.incarnation', concat_ws(' ', is_synchronous,
+    PERFORM set_config('leasehold.incarnation', concat_ws(' ', timeline IS NOT NULL,
         greatest(0, (date_part('epoch', clock_timestamp()) * 1e6)::bigint - promoted_by)), true);
 END $incarnation$;
 

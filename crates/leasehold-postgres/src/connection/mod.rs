@@ -134,7 +134,7 @@ impl Destination {
         renewal_timeout(self.ttl).mul_f32(0.9)
     }
 
-    /// Returns how long to delay grants after a promotion that may have lost commits.
+    /// Returns how long to delay grants after a promotion.
     fn grant_delay(&self) -> Duration {
         if self.dialer.config().accepts_data_loss() { Duration::ZERO } else { self.ttl }
     }

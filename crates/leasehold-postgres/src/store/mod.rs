@@ -16,8 +16,8 @@
 //!    standby. With such standbys, a grant therefore needs a commit after the rule is satisfied:
 //!    either the enqueue itself, if the queue was empty, or a [confirmation](Store::confirm_grant).
 //!    Once the standby has that commit, it has all earlier ones too.
-//! 6. Without such standbys, a promotion can forget a holder, so confirmations fail until [that
-//!    holder's deadline has passed](crate::connection::incarnation).
+//! 6. Any promotion can forget a holder, so confirmations fail until [that holder's deadline has
+//!    passed](crate::connection::incarnation).
 
 pub(crate) mod batcher;
 mod read_batch;
@@ -242,22 +242,14 @@ impl Store for PostgresStore {
         let statement = sql!(
             "SELECT concat_ws(' ', leasehold.sweep(), (SELECT ceil(1000 * (date_part('epoch', min(expires_at)) \
              - date_part('epoch', statement_timestamp())))::bigint \
-             FROM leasehold.sessions WHERE {} AND expires_at > statement_timestamp() AND id <> {})), \
-             current_setting('synchronous_standby_names') <> ''",
+             FROM leasehold.sessions WHERE {} AND expires_at > statement_timestamp() AND id <> {}))",
             is_awaited,
             self.id
         );
         let call = Call::repeatable("removing expired sessions", statement);
 
         loop {
-            let rows = self.requests.run(&call).await?;
-
-            let has_synchronous_standby = Reply::new(call.what, rows.first(), 1)?.is_true();
-            if has_synchronous_standby != self.requests.destination.incarnation.has_synchronous_standby() {
-                self.requests.check_incarnation(self.requests.deadline()).await?;
-            }
-
-            let reply = Reply::of_call(call.what, &rows)?;
+            let reply = self.requests.call(&call).await?;
             let has_more = reply.is_true();
             if !has_more {
                 let next_expiry = reply.number(1).ok().map(Duration::from_millis);
@@ -271,8 +263,9 @@ impl Store for PostgresStore {
     }
 
     fn warnings(&self) -> Vec<Finding> {
-        let Durability { crash_warning, permission_warnings, .. } = &self.durability;
-        crash_warning.iter().chain(permission_warnings).cloned().collect()
+        let Durability { crash_warning, sequence_warning, .. } = &self.durability;
+        let timeline_warning = self.requests.destination.incarnation.timeline_warning();
+        [crash_warning, sequence_warning, &timeline_warning].into_iter().flatten().cloned().collect()
     }
 
     fn needs_polling(&self) -> bool {

@@ -84,7 +84,9 @@ async fn a_synchronous_failover_preserves_exclusion_and_token_order() {
     let (primary, standby) = synchronous_pair().await;
     let hosts = [primary.endpoint(), standby.endpoint()];
     let connect = async || {
-        builder(config(&hosts).synchronous_replicas(true)).ttl(TEST_TIMEOUT).connect().await.unwrap()
+        // The only standby confirms every commit, so there is no need to wait after its promotion.
+        let config = config(&hosts).synchronous_replicas(true).accept_data_loss(true);
+        builder(config).ttl(TEST_TIMEOUT).connect().await.unwrap()
     };
     let fail_over = async |_| {
         primary.kill().await;

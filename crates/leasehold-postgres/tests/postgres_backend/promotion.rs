@@ -1,9 +1,10 @@
-//! The delay that follows the promotion of an asynchronous standby, and the tokens after it.
+//! The delay that follows the promotion of a standby, and the tokens after it.
 //!
 //! With [`LONG_TTL`], a delay outlasts the test, so a grant shows that there is none.
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use leasehold_core::{Coordinator, ErrorKind, FencingToken};
 use leasehold_fixtures::servers::{PgBouncerServer, PoolMode, PostgresServer};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
@@ -186,31 +187,62 @@ async fn a_promotion_is_noticed_behind_a_pooler() {
     assert_grants_are_delayed(&waiting).await;
 }
 
+/// A client can't tell whether the promoted standby is the one that confirmed its commits.
 #[tokio::test]
-async fn promoting_a_synchronous_standby_delays_nothing() {
+async fn only_accepting_data_loss_skips_the_delay_after_a_synchronous_failover() {
     let (primary, standby) = synchronous_pair().await;
-    let coordinator = connect(config(&[primary.endpoint(), standby.endpoint()])).await;
-    let old_token = next_token(&coordinator).await;
+    let hosts = [primary.endpoint(), standby.endpoint()];
+    let options = [(false, false), (true, false), (false, true), (true, true)];
+    let connect_with = async |(is_promised, accepts_data_loss)| {
+        connect(config(&hosts).synchronous_replicas(is_promised).accept_data_loss(accepts_data_loss)).await
+    };
+    let survivors = join_all(options.map(connect_with)).await;
+    let old_token = next_token(&survivors[0]).await;
 
     fail_over(&primary, &standby).await;
 
-    assert!(next_token(&coordinator).await > old_token);
+    for ((_, accepts_data_loss), coordinator) in options.into_iter().zip(&survivors) {
+        if accepts_data_loss {
+            assert!(next_token(coordinator).await > old_token);
+        } else {
+            assert_grants_are_delayed(coordinator).await;
+        }
+    }
+    assert_grants_are_delayed(&connect(config(&hosts)).await).await;
 }
 
-/// No client connects between the change and the failover.
+/// Version 0.6 stores `synchronous=t`, and only waits after a promotion if it finds `f`.
 #[tokio::test]
-async fn a_running_session_notices_that_the_standby_has_become_asynchronous() {
+async fn a_row_that_mentions_a_synchronous_standby_does_not_skip_the_delay() {
+    const ROW: &str = "starts_with(path, '!server/')";
     let (primary, standby) = synchronous_pair().await;
-    let _running = new_coordinator(primary.endpoint(), SHORT_TTL).await;
+    drop(connect(config(&[primary.endpoint()])).await);
     let admin = Admin::of(&primary).await;
-    admin.run("ALTER SYSTEM RESET synchronous_standby_names").await;
-    admin.run("SELECT pg_reload_conf()").await;
-    let noted = "leasehold.registers WHERE encode(value, 'escape') LIKE '% synchronous=f %'";
-    Admin::of(&standby).await.until_count(noted, 1).await;
+    let stored = admin.text(&format!("SELECT encode(value, 'escape') FROM leasehold.registers WHERE {ROW}")).await;
+    assert_eq!(stored, "timeline=00000001 synchronous=f advanced=t promoted_by=0");
+    let older = stored.replace("synchronous=f", "synchronous=t");
+    admin.run(&format!("UPDATE leasehold.registers SET value = '{older}' WHERE {ROW}")).await;
 
     fail_over(&primary, &standby).await;
 
     assert_grants_are_delayed(&connect(config(&[standby.endpoint()])).await).await;
+}
+
+#[tokio::test]
+async fn a_server_that_cannot_report_its_timeline_causes_a_warning() {
+    let server = server_with(&[]).await;
+    let unsupported = "CREATE FUNCTION pg_catalog.pg_walfile_name(lsn pg_lsn) RETURNS text
+        LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'";
+    // A call to a built-in function doesn't look at its definition, so the original has to go.
+    let admin = Admin::of(&server).await;
+    admin.run("ALTER FUNCTION pg_catalog.pg_walfile_name RENAME TO original_walfile_name").await;
+    admin.run(unsupported).await;
+
+    let coordinator = connect(config(&[server.endpoint()])).await;
+
+    let warnings = format!("{:?}", coordinator.status().borrow().warnings);
+    assert!(warnings.contains("can't recognise a promoted standby"), "{warnings}");
+    next_token(&coordinator).await;
 }
 
 #[tokio::test]
