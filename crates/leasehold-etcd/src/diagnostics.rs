@@ -178,7 +178,7 @@ struct KnownBug {
     remedy: &'static str,
 }
 
-const KNOWN_BUGS: [KnownBug; 5] = [
+const KNOWN_BUGS: [KnownBug; 6] = [
     KnownBug {
         affects: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
         severity: Severity::Warning,
@@ -218,6 +218,13 @@ const KNOWN_BUGS: [KnownBug; 5] = [
          data (etcd issue 20418)",
         remedy: "update to 3.4.42, 3.5.28 or 3.6.9 or later",
     },
+    // No release has a fix, so this is only a note.
+    KnownBug {
+        affects: |_| true,
+        severity: Severity::Note,
+        description: "a leader that resumes after being frozen for two thirds of the TTL may revoke a renewed lease (etcd issue 22714): a holder can lose its lock before its deadline",
+        remedy: "restart a suspended member instead of resuming it, and use fencing",
+    },
 ];
 
 fn parse_version(version: &str) -> Option<(u32, u32, u32)> {
@@ -238,6 +245,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_frozen_leader_is_a_note_for_every_version() {
+        for version in ["3.4.23", "3.5.36", "3.6.17", "3.7.5"] {
+            let notes: Vec<_> = known_bugs(version).filter(|bug| bug.severity == Severity::Note).collect();
+            assert!(matches!(&notes[..], [note] if note.description.contains("22714")), "{notes:?}");
+        }
+    }
+
+    #[test]
     fn known_bugs_are_reported_only_for_affected_versions() {
         let revoked = "15247";
         let skipped = "17529";
@@ -256,7 +271,8 @@ mod tests {
             (&["3.4.42", "3.5.28", "3.6.9", "3.7.0", "4.0.0", "", "unknown", "3.5"], &[]),
         ] {
             for version in versions {
-                let found: Vec<_> = known_bugs(version).map(|finding| finding.description).collect();
+                let fixable = known_bugs(version).filter(|finding| finding.severity != Severity::Note);
+                let found: Vec<_> = fixable.map(|finding| finding.description).collect();
                 assert_eq!(found.len(), bugs.len(), "{version}: {found:?}");
                 assert!(found.iter().zip(bugs).all(|(what, bug)| what.contains(bug)), "{version}: {found:?}");
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use etcd_client::KeyValue;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPath, VersionedValue, async_trait,
@@ -9,7 +10,7 @@ use leasehold_core::backend::{
 };
 
 use crate::connection::{Connection, listing};
-use crate::keys::{self, Keyspace, Layout};
+use crate::keys::{self, Keyspace, Layout, final_slash};
 use crate::{batch, register};
 
 pub(crate) struct EtcdReader {
@@ -43,6 +44,7 @@ impl Reader for EtcdReader {
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
         let layout = Layout::of(&self.keyspace, queue);
         let listing = listing::list(&self.connection, "listing entries", layout.prefix()).await?;
+        final_slash::check(&layout, queue, listing.kvs.iter().map(KeyValue::key))?;
         Ok(layout.entries(&listing).into_iter().map(Entry::from).collect())
     }
 

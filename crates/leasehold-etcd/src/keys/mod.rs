@@ -23,6 +23,7 @@
 //! compaction.
 
 pub(crate) mod entry_class;
+pub(crate) mod final_slash;
 pub(crate) mod key_pool;
 
 use std::fmt::Display;

@@ -39,7 +39,7 @@ use tokio::time::sleep;
 use crate::connection::listing;
 use crate::connection::txn_batcher::{QueueCall, TxnOutcome};
 use crate::error::corrupt;
-use crate::keys::{self, MAX_VALUE_BYTES, entry_class};
+use crate::keys::{self, MAX_VALUE_BYTES, entry_class, final_slash};
 use crate::queue::EtcdQueue;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
@@ -111,6 +111,9 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
         match response.outcome {
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(sample) => {
+                // A slash sorts before any lease, so the sample includes such keys.
+                final_slash::check(layout, &queue.path, sample.kvs().iter().map(KeyValue::key))?;
+
                 let has_entry = sample.kvs().iter().any(|kv| layout.read(kv).is_some());
                 if has_entry {
                     return Ok(EnqueueOutcome::Busy);

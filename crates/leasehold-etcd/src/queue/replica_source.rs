@@ -11,13 +11,13 @@ use leasehold_core::backend::replica::{
     ReplicaTask, WatchEvent, WatchPacer,
 };
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry};
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry, KeyPath};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::watch_mux::{KeyRange, WatchMux};
 use crate::connection::{Connection, listing};
 use crate::error::{Idempotency, corrupt};
-use crate::keys::{self, Layout, StoredEntry};
+use crate::keys::{self, Layout, StoredEntry, final_slash};
 
 const LISTING: &str = "listing a queue";
 
@@ -95,6 +95,11 @@ impl QueueSource {
         let keys =
             kvs.iter().filter_map(|kv| Some((self.layout.attempt_of(kv)?, kv.key().to_vec()))).collect();
         *self.listed_keys.lock() = keys;
+    }
+
+    /// Runs [`final_slash::check`] on the replica's keys.
+    pub(crate) fn check_no_final_slash(&self, path: &KeyPath) -> Result<(), BackendError> {
+        final_slash::check(&self.layout, path, self.known.lock().values().map(|known| &known.key[..]))
     }
 
     /// Returns the last known state of an entry, if the queue is only observed.
