@@ -171,7 +171,7 @@ impl From<Option<NodeName>> for Child {
 }
 
 impl Layout {
-    fn of(foreign: Option<ForeignQueueLayout>) -> Self {
+    pub(crate) fn of(foreign: Option<ForeignQueueLayout>) -> Self {
         let Some(foreign) = foreign else { return Layout::Native };
 
         let recipe = match foreign.kind {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::ErrorKind;
+use leasehold::admin::Recipe;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::{spawn_lock, until};
 use leasehold_testkit::is_busy;
@@ -46,6 +47,26 @@ async fn a_foreign_node_is_named_in_the_error_and_no_entry_leaks() {
         // The lock works once the foreign node is deleted.
         outside.delete(&format!("{path}/{foreign_node}"), None).await.unwrap();
         mutex.lock().await.unwrap().release().await.unwrap();
+    }
+}
+
+/// The leases of kazoo's semaphore are ephemeral nodes that its other recipes ignore.
+#[tokio::test]
+async fn an_ignored_node_only_keeps_a_lock_from_being_called_free_if_it_is_ephemeral() {
+    const LEASE: &str = "0f8fad5bd9cb469fa16570867728950e";
+    let endpoint = server().await.endpoint();
+    let admin = coordinator(&endpoint).await.admin().layout(ClientLayout::Kazoo);
+    let outside = raw_client(&endpoint).await;
+    let path = path();
+    directory(&outside, &format!("{path}/settings")).await;
+    assert!(admin.contenders(Recipe::Mutex, &path).await.unwrap().is_empty());
+
+    create_foreign_node(&outside, &path, LEASE).await;
+
+    let listed = admin.contenders(Recipe::Mutex, &path).await.unwrap_err();
+    let released = admin.force_release(Recipe::Mutex, &path, "me").await.unwrap_err();
+    for error in [listed, released] {
+        assert_error(&error, ErrorKind::Corrupt, &path, LEASE);
     }
 }
 
