@@ -115,7 +115,9 @@ exec:
   - ''
 "#;
 
-    for user in ["tokenFile: token", plugin] {
+    let with_nulls = plugin.replace("value: ''", "value: null").replace("  - ''", "  -");
+
+    for user in ["tokenFile: token", plugin, &with_nulls] {
         let second = yaml(&fixture.api().endpoint(), &cluster, &format!("{unset}{user}"));
         fs::write(dir.join("config"), format!("{first}\n---\nkind: Config\n{second}")).unwrap();
 
