@@ -32,6 +32,18 @@ fn typed_values_are_stored_as_json_with_tokens_as_text() {
 }
 
 #[test]
+fn a_value_may_start_with_a_byte_order_mark() {
+    let coordinator = blocking::connect("memory://saved").unwrap();
+    coordinator.register("saved/a").write("\u{feff}[4,\r\n5]\r\n").unwrap();
+
+    let read = coordinator.register("saved/a").json::<Vec<u32>>().read().unwrap();
+    let listed = coordinator.registers("saved/").json::<Vec<u32>>().list().unwrap();
+
+    assert_eq!(read.unwrap().value, [4, 5]);
+    assert_eq!(listed["saved/a"].as_ref().unwrap().value, [4, 5]);
+}
+
+#[test]
 fn reading_an_undecodable_value_fails_until_it_is_overwritten() {
     let bytes = register("token");
     let typed = bytes.clone().json::<FencingToken>();

@@ -64,7 +64,7 @@ impl Registers {
     ///
     /// This method requires the `serde` feature. See [`Register::json`](crate::Register::json).
     pub fn json<T: serde::de::DeserializeOwned>(self) -> Registers<T> {
-        Registers { key: self.key, decode: |bytes| Ok(serde_json::from_slice(&bytes)?) }
+        Registers { key: self.key, decode: super::decode_json }
     }
 }
 
