@@ -25,13 +25,18 @@ pub(crate) fn shortened_ttl(status: &Status) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, what, remedy))
 }
 
+/// Prints a warning to stderr.
+pub(crate) fn print_one(warning: &Finding) {
+    output::note(&format!("warning: {}; {}", warning.description, warning.remedy));
+}
+
 /// Prints the current warnings to stderr, and later ones as they arrive.
 pub(crate) fn print(coordinator: &Coordinator) {
     let mut printed = Vec::new();
     let mut print_new = move |status: &Status| {
         for warning in shortened_ttl(status).iter().chain(&status.warnings) {
             if !printed.contains(warning) {
-                output::note(&format!("warning: {}; {}", warning.description, warning.remedy));
+                print_one(warning);
                 printed.push(warning.clone());
             }
         }

@@ -21,7 +21,7 @@ use futures_util::future::OptionFuture;
 use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
 use leasehold::{Error, Held, Once, OptionalExt};
-use leasehold_core::backend::{Backoff, find_placeholder, join_names, quoted};
+use leasehold_core::backend::{Backoff, find_placeholder, has_stray_percent, join_names, quoted};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -54,7 +54,8 @@ pub(crate) struct Arguments {
     /// machines. Without an occurrence, the job as a whole runs only once
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
-    /// Accept a name or occurrence that looks like an unexpanded placeholder, such as $(date)
+    /// Accept a name or occurrence that looks like an unexpanded placeholder, such as $(date) or
+    /// %F
     #[arg(long)]
     literal: bool,
     /// How long to remember that the job has completed, after which it can run again. The default
@@ -94,7 +95,7 @@ impl Arguments {
         // Renaming a job reruns it, so a name such as `migrate$v1` has to stay valid.
         let problem = if has_command_substitution(&self.name) {
             "the job's name contains a command substitution"
-        } else if self.occurrence.as_deref().and_then(find_placeholder).is_some() {
+        } else if self.occurrence.as_deref().is_some_and(has_placeholder) {
             "the occurrence contains a placeholder"
         } else {
             return Ok(());
@@ -125,6 +126,14 @@ fn has_command_substitution(text: &str) -> bool {
     let encloses =
         |open: &str, close: char| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
     encloses("$(", ')') || encloses("`", '`')
+}
+
+/// Returns `true` if `text` has a shell's placeholder, or one such as `%F` or `%DATE%`.
+/// Percent-encoded text has none.
+fn has_placeholder(text: &str) -> bool {
+    let starts_with_letter = |rest: &str| rest.starts_with(char::is_alphabetic);
+    let has_specifier = has_stray_percent(text) && text.split('%').skip(1).any(starts_with_letter);
+    has_specifier || find_placeholder(text).is_some()
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {

@@ -9,7 +9,8 @@ use crate::fixture::check;
 async fn an_unexpanded_occurrence_is_rejected_unless_it_is_literal() {
     let (_directory, url) = &database();
 
-    for occurrence in ["$(date)", "${DAY}", "eu-$DAY", "`date`", "{{ds}}"] {
+    for occurrence in ["$(date)", "${DAY}", "eu-$DAY", "`date`", "{{ds}}", "%F", "%DATE%", "%Y-%m", "day-%d"]
+    {
         let job = format!("job --occurrence {occurrence}");
         let error = check(url, &format!("once {job} --quiet -- printf ran"), 64).await;
         assert!(error.contains("not expanded") && error.contains("--literal"), "{error}");
@@ -19,7 +20,7 @@ async fn an_unexpanded_occurrence_is_rejected_unless_it_is_literal() {
         check(url, &format!("forget {job}"), 0).await;
     }
 
-    for occurrence in ["{2027-01-30}", "us$", "$5"] {
+    for occurrence in ["{2027-01-30}", "us$", "$5", "100%", "5%-eu", "caf%C3%A9"] {
         assert_eq!(check(url, &format!("once job --occurrence {occurrence} -- printf ran"), 0).await, "ran");
     }
 }
@@ -55,4 +56,25 @@ async fn an_unexpanded_namespace_is_rejected_and_its_encoding_reaches_the_record
     assert!(error.contains("write $ as %24"), "{error}");
     check(encoded, "history job", 0).await;
     check(encoded, "forget job", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_refuses_an_empty_namespace_and_warns_about_an_empty_segment() {
+    let (_directory, url) = &database();
+
+    for (line, status) in [
+        ("run job -- true", 0),
+        ("once job --quiet -- true", 0),
+        ("who job", 1),
+        ("ls", 0),
+        ("force-release job --yes", 0),
+        ("forget job", 0),
+        ("doctor", 0),
+    ] {
+        let error = check(&format!("{url}?namespace="), line, 64).await;
+        assert!(error.contains("the namespace URL option is empty"), "{line}: {error}");
+
+        let printed = check(&format!("{url}?namespace=team/"), line, status).await;
+        assert_eq!(printed.matches("selects the namespace \"team\"").count(), 1, "{line}: {printed}");
+    }
 }

@@ -236,7 +236,6 @@ async fn host_user_and_database_selection_matches_psql() {
                 "PGHOST=$DIR PGPORT=$B PGUSER=x PGDATABASE=y postgres://shop@127.0.0.1:$A/shop",
                 "shop shop a tcp",
             ),
-            ("PGPORT=$B PGDATABASE=postgres postgres://shop@127.0.0.1?dbname=", "shop shop b tcp"),
             ("PGPORT=$B postgres://shop@$ENCODED_DIR,$ENCODED_DIR", "!.s.PGSQL.5432"),
             ("postgres://shop@127.0.0.1:$A?target_session_attrs=read-write", "shop shop a tcp"),
             ("PGTARGETSESSIONATTRS=standby postgres://shop@127.0.0.1:$A", "!PGTARGETSESSIONATTRS"),

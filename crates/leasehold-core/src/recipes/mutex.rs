@@ -215,7 +215,8 @@ impl Mutex {
     /// method and [`Mutex::try_lock_for`] can therefore be delayed by up to that TTL.
     ///
     /// If you recently dropped any guards for this lock on the same coordinator, the call first
-    /// waits for them to be released.
+    /// waits for them to be released. Likewise, an earlier call on this coordinator that was
+    /// cancelled or timed out doesn't make the lock count as busy.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if someone is holding the lock or waiting for it.

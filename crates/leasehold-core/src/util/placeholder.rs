@@ -15,3 +15,10 @@ pub fn find_placeholder(text: &str) -> Option<&'static str> {
         }
     })
 }
+
+/// Returns `true` if `text` has a `%` that doesn't start a percent-encoded byte, as in systemd's
+/// `%i`, `date`'s `%F` or `%STAGE%` on Windows.
+pub fn has_stray_percent(text: &str) -> bool {
+    let starts_with_byte = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    !text.split('%').skip(1).all(starts_with_byte)
+}

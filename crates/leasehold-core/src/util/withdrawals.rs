@@ -56,6 +56,13 @@ impl Withdrawals {
         Withdrawal { table: self.clone(), row: (key, number), _ended: ended.drop_guard() }
     }
 
+    /// Returns `true` if a withdrawal is in progress for `key`.
+    pub(crate) fn is_pending(&self, key: &str) -> bool {
+        let table = self.0.lock();
+        // The table is usually empty, which saves allocating the key.
+        !table.is_empty() && table.range(rows_of(key.into())).next().is_some()
+    }
+
     /// Waits until every withdrawal that is currently in progress for `key` has finished.
     ///
     /// # Cancel safety

@@ -6,11 +6,16 @@
 //! 2. While waiting for its local turn or for the key, the task exits if the caller cancels.
 //! 3. Once it has sent a request, the task always waits for the reply. The guard then either
 //!    reaches the caller or is dropped, which releases the key.
+//! 4. If the caller cancels meanwhile, the task counts as a withdrawal until it exits, so that its
+//!    key doesn't make the lock look busy to the client's next `try_lock`.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, deadline_after};
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, Withdrawal, deadline_after,
+};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -95,7 +100,8 @@ enum TryOutcome {
 
 impl Acquisition {
     pub(super) async fn run(self, mut reply: oneshot::Sender<AcquireOutcome>) {
-        let (answer, hold) = match self.poll_until_acquired(&mut reply).await {
+        let mut abandoned = None;
+        let (answer, hold) = match self.poll_until_acquired(&mut reply, &mut abandoned).await {
             PollOutcome::Acquired(owner, liveness) => {
                 let (guard, hold) = hold_task::begin(owner, liveness, self.lock);
                 (AcquireOutcome::Acquired(guard), Some(hold))
@@ -113,8 +119,13 @@ impl Acquisition {
         }
     }
 
-    /// Polls until the key is acquired, the timeout expires or the caller cancels.
-    async fn poll_until_acquired(&self, reply: &mut oneshot::Sender<AcquireOutcome>) -> PollOutcome {
+    /// Polls until the key is acquired, the timeout expires or the caller cancels. Sets
+    /// `abandoned` if the caller cancels while a request is in flight.
+    async fn poll_until_acquired(
+        &self,
+        reply: &mut oneshot::Sender<AcquireOutcome>,
+        abandoned: &mut Option<Withdrawal>,
+    ) -> PollOutcome {
         let _poll_guard = match self.timeout {
             AcquireTimeout::Immediate => {
                 let SingleKeyLock { client, key, .. } = &self.lock;
@@ -138,7 +149,17 @@ impl Acquisition {
         let mut backoff = new_backoff();
         let mut was_busy = false;
         loop {
-            let (end_at_timeout, expiry) = match self.try_acquire().await {
+            let mut attempt = pin!(self.try_acquire());
+            let outcome = tokio::select! {
+                biased;
+                outcome = &mut attempt => outcome,
+                () = reply.closed() => {
+                    *abandoned = Some(self.lock.client.withdrawals.begin(&self.lock.key));
+                    attempt.await
+                }
+            };
+
+            let (end_at_timeout, expiry) = match outcome {
                 Ok(TryOutcome::Acquired(owner, liveness)) => return PollOutcome::Acquired(owner, liveness),
                 Ok(TryOutcome::Busy(expiry)) => (PollOutcome::Busy, expiry),
                 Err(error) if !error.is_transient() => return PollOutcome::Failed(error),

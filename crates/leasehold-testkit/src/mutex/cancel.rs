@@ -88,6 +88,21 @@ pub(super) async fn cancelling_immediately_leaves_no_entry(fixture: MutexFixture
     fixture.wait_until_empty().await;
 }
 
+pub(super) async fn a_cancelled_call_does_not_make_the_next_try_lock_busy(fixture: MutexFixture) {
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one");
+    let poll_interval = Duration::from_micros(150);
+
+    for polls in 1..=8 {
+        drop(poll_times(mutex.try_lock(), polls, poll_interval).await);
+        match mutex.try_lock().await {
+            Ok(guard) => guard.release().await.expect("released"),
+            Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "after {polls} polls: {error}"),
+        }
+        fixture.wait_until_empty().await;
+    }
+}
+
 /// Drops the future after a growing number of polls. The short poll interval reaches every stage.
 pub(super) async fn lock_and_release_can_be_dropped_at_every_poll(fixture: MutexFixture) {
     let coordinator = fixture.coordinator().await;

@@ -109,6 +109,7 @@ table! {
     cancel::a_timed_out_waiter_leaves_the_queue [11]
     cancel::a_timeout_racing_with_the_grant_does_not_leak_the_lock [12]
     cancel::cancelling_immediately_leaves_no_entry [25, 31]
+    cancel::a_cancelled_call_does_not_make_the_next_try_lock_busy [31]
     cancel::lock_and_release_can_be_dropped_at_every_poll [10]
     cancel::cancelling_a_running_closure_releases_the_lock [10]
     faults::holders_and_waiters_survive_a_brief_disconnect [9]

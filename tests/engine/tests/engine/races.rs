@@ -166,7 +166,7 @@ async fn cancelled_try_lock_leaves_no_entry() {
 }
 
 /// The call gives up while the reply to its enqueue is in flight. Its entry is in the queue like
-/// any other, so it also blocks the coordinator's own calls.
+/// any other, so it also blocks the coordinator's own timed calls.
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_call_keeps_the_lock_busy_until_its_entry_is_removed() {
     const REPLY_DELAY: Duration = Duration::from_millis(700);
@@ -192,6 +192,73 @@ async fn an_abandoned_call_keeps_the_lock_busy_until_its_entry_is_removed() {
         guard.release().await.unwrap();
         assert_eq!(entries(&service), 0, "cancelled: {is_cancelled}");
         assert!(!is_busy(mutex.try_lock().await), "cancelled: {is_cancelled}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_is_not_busy_because_of_an_abandoned_attempt_of_its_coordinator() {
+    const DELAY: Duration = Duration::from_millis(700);
+
+    for (operation, fault) in [
+        (Operation::Enqueue, Fault::DelayReply(DELAY)),
+        (Operation::Enqueue, Fault::LoseReply),
+        (Operation::Withdraw, Fault::Delay(DELAY)),
+    ] {
+        for first_call in ["try_lock", "lock", "try_lock_for"] {
+            let (service, [coordinator]) = setup().await;
+            service.on_call(move |call| match call.operation {
+                _ if call.operation == operation && call.nth == 1 => fault,
+                Operation::Enqueue => Fault::DelayReply(millis(200)),
+                _ => Fault::None,
+            });
+            let mutex = coordinator.mutex("one");
+            match first_call {
+                "try_lock" => assert!(timeout(millis(100), mutex.try_lock()).await.is_err()),
+                "lock" => assert!(timeout(millis(100), mutex.lock()).await.is_err()),
+                _ => assert!(mutex.try_lock_for(millis(100)).await.is_err()),
+            }
+            // A lost reply takes a whole request timeout to notice, which is also the retry's limit.
+            sleep(if matches!(fault, Fault::LoseReply) { secs(1) } else { Duration::ZERO }).await;
+
+            let retried = mutex.try_lock().await;
+
+            assert!(retried.is_ok(), "after {first_call} with {fault:?}: {retried:?}");
+        }
+    }
+}
+
+/// The abandoned entry is removed while the reply that it caused is still in flight.
+#[tokio::test(start_paused = true)]
+async fn try_lock_tries_again_if_the_abandoned_entry_has_just_left() {
+    let (service, [coordinator]) = setup().await;
+    inject(&service, Operation::Enqueue, Fault::DelayReply(millis(200)));
+    let mutex = coordinator.mutex("one");
+    timeout(millis(100), mutex.try_lock()).await.expect_err("the reply is still in flight");
+
+    assert!(!is_busy(mutex.try_lock().await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_abandoned_attempts_does_not_keep_try_lock_from_being_busy() {
+    let (service, [holder, coordinator]) = setup().await;
+    let _held = holder.mutex("one").lock().await.unwrap();
+    inject(&service, Operation::Enqueue, Fault::DelayReply(millis(100)));
+    let mutex = coordinator.mutex("one");
+    let abandoning = async {
+        loop {
+            drop(timeout(millis(30), mutex.try_lock()).await);
+        }
+    };
+    let trying = async {
+        sleep(millis(200)).await;
+        let start = Instant::now();
+        assert!(is_busy(mutex.try_lock().await));
+        assert!(start.elapsed() < millis(400), "{:?}", start.elapsed());
+    };
+
+    tokio::select! {
+        () = abandoning => {}
+        () = trying => {}
     }
 }
 

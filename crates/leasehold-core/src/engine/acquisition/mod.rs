@@ -42,6 +42,7 @@
 //! | [`entry_budget`](crate::engine::entry_budget) | extra places for readers |
 //! | [`overload`](crate::engine::overload) | load shedding |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
+//! | [`abandoned`] | non-blocking attempts behind the coordinator's cancelled calls |
 //! | [`waiter`] | reads of the queue, and wake-ups |
 //! | [`semaphore_waiters`](crate::engine::semaphore_waiters) | the waiters of a semaphore |
 //! | [`confirmation`] | grants that a failover or a forged notification could invalidate |
@@ -49,6 +50,7 @@
 //! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
 //! | [`hold_task`](crate::engine::hold_task) | the hold, and the loss of a held lock |
 
+mod abandoned;
 mod caller;
 mod confirmation;
 mod context;

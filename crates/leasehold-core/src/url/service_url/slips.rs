@@ -7,14 +7,23 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use super::invalid;
 use crate::contract::backend_error::BackendError;
 use crate::util::escape::is_hidden_character;
-use crate::util::placeholder::find_placeholder;
+use crate::util::placeholder::{find_placeholder, has_stray_percent};
 
 const QUOTES: [char; 11] = ['"', '\'', '`', '‘', '’', '“', '”', '«', '»', '<', '>'];
 
 const BRACKETS: [(char, char); 3] = [('(', ')'), ('[', ']'), ('{', '}')];
 
-/// The options that decide which locks a client sees.
-const SELECTING_OPTIONS: [&str; 6] = ["context", "dbname", "host", "kubeconfig", "namespace", "root"];
+/// The options that decide which locks a client sees, each with the way to select what an empty
+/// value would mean.
+const SELECTING_OPTIONS: [(&str, &str); 7] = [
+    ("context", "leave the option out to use the current context"),
+    ("dbname", "write the user's name to use the database with that name"),
+    ("host", "write the socket's directory, such as /var/run/postgresql, to use the local server"),
+    ("kubeconfig", "leave the option out to use KUBECONFIG or ~/.kube/config"),
+    ("namespace", "leave the option out to use the default namespace"),
+    ("port", "write 5432 to use PostgreSQL's default port"),
+    ("root", "leave the option out to use no root"),
+];
 
 /// Returns `true` for whitespace and for the invisible characters that get copied along with text.
 pub(super) fn is_blank(c: char) -> bool {
@@ -56,10 +65,16 @@ pub(super) fn check_address(hosts: &str, path: &str) -> Result<(), BackendError>
         check_blanks(part)?;
         check_ends(part)?;
     }
+
+    // Between brackets, a % starts the zone of an IPv6 address.
+    for host in hosts.split(',').filter(|host| !host.starts_with('[')) {
+        check_percent_signs("a host in the URL", host)?;
+    }
+    check_percent_signs("the URL's path", path)?;
     check_final_punctuation("the URL's path", path)
 }
 
-/// Checks an option that is still percent-encoded. `label` identifies it in the error.
+/// Checks an option whose value is still percent-encoded. `label` identifies it in the error.
 pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), BackendError> {
     // These may contain quotes and lists, as in `share=x509:CN=app,OU=ops`.
     let is_free_text = name.ends_with("password") || matches!(name, "options" | "share");
@@ -76,8 +91,15 @@ pub(super) fn check_option(label: &str, name: &str, value: &str) -> Result<(), B
     }
 
     let subject = format!("the URL option {label}");
-    if SELECTING_OPTIONS.contains(&name) {
+    if let Some((_, alternative)) = SELECTING_OPTIONS.iter().find(|(option, _)| *option == name) {
+        // An unset variable must not select other locks than the same URL does elsewhere.
+        if value.is_empty() {
+            return Err(invalid(format!(
+                "the {name} URL option is empty; give it a value, or {alternative}"
+            )));
+        }
         check_expanded(&subject, value)?;
+        check_percent_signs(&subject, value)?;
     }
     if matches!(name, "namespace" | "root") {
         check_final_punctuation(&subject, value.trim_end_matches('/'))?;
@@ -160,6 +182,18 @@ fn check_expanded(subject: &str, part: &str) -> Result<(), BackendError> {
         "{subject} contains a placeholder that was not expanded; replace it with its value, or \
          write {start} as {}",
         encoded(start)
+    )))
+}
+
+/// Rejects a `%` that percent-decoding would leave as it is.
+fn check_percent_signs(subject: &str, part: &str) -> Result<(), BackendError> {
+    if !has_stray_percent(part) {
+        return Ok(());
+    }
+
+    Err(invalid(format!(
+        "{subject} contains a % without two hex digits, which may be a placeholder that was not \
+         expanded; replace it with its value, or write % as %25"
     )))
 }
 

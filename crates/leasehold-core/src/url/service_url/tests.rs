@@ -300,6 +300,11 @@ fn a_placeholder_is_rejected_in_every_part_that_selects_locks() {
         ("$(STAGE)", "$", "%24"),
         ("`stage`", "`", "%60"),
         ("{{ .Values.stage }}", "{{", "%7B%7B"),
+        ("%i", "%", "%25"),
+        ("%STAGE%", "%", "%25"),
+        ("%DATE%", "%", "%25"),
+        ("%!s(<nil>)", "%", "%25"),
+        ("%é", "%", "%25"),
     ];
 
     for (placeholder, start, encoding) in placeholders {
@@ -315,6 +320,54 @@ fn a_placeholder_is_rejected_in_every_part_that_selects_locks() {
         let literal = ServiceUrl::parse(&format!("kv://a/{}", placeholder.replace(start, encoding)));
         assert_eq!(literal.unwrap().namespace().unwrap(), Some(Namespace::parse(placeholder).unwrap()));
     }
+}
+
+#[test]
+fn an_empty_option_that_selects_locks_is_rejected() {
+    for name in ["context", "dbname", "host", "kubeconfig", "namespace", "port", "root"] {
+        for options in ["@=", "@=\n", "@=&ttl=5s", "ttl=5s&@=", "@=a&@="] {
+            let url = format!("kv://a/b?{}", options.replace('@', name));
+            let error = ServiceUrl::parse(&url).unwrap_err().to_string();
+            assert!(error.contains(&format!("the {name} URL option is empty")), "{url}: {error}");
+        }
+    }
+
+    assert!(fails("kv://a?r%6Fot=").contains("is empty"));
+    ServiceUrl::parse("sql://?host=a,,b&port=,7,&password=&application_name=").unwrap();
+}
+
+#[test]
+fn an_empty_path_segment_causes_a_warning_that_names_the_namespace() {
+    let warning = |text: &str| {
+        let mut url = ServiceUrl::parse(text).unwrap();
+        match url.scheme() {
+            "file" => drop(url.take_file_path().unwrap()),
+            "sql" => drop(url.take_segment("database").unwrap()),
+            _ => drop(url.take_number()),
+        }
+        url.warning(&url.namespace().unwrap().unwrap_or_default()).map(|finding| finding.description)
+    };
+
+    for (url, without_slash, namespace) in [
+        ("kv://a/", "kv://a", "leasehold"),
+        ("kv://a/?ttl=5s", "kv://a?ttl=5s", "leasehold"),
+        ("kv://a/3/", "kv://a/3", "leasehold"),
+        ("kv://a/team/\n", "kv://a/team", "team"),
+        ("kv://a//prod", "kv://a/prod", "prod"),
+        ("sql://a/", "sql://a", "leasehold"),
+        ("sql://a/shop/", "sql://a/shop", "leasehold"),
+        ("sql://a/shop//prod", "sql://a/shop/prod", "prod"),
+        ("file:///var//a.db", "file:///var/a.db", "leasehold"),
+        ("file:////a.db?namespace=team/", "file:////a.db?namespace=team", "team"),
+        ("file://a.db?namespace=/", "file://a.db", "leasehold"),
+    ] {
+        let description = warning(url).expect(url);
+        assert!(description.ends_with(&format!("the namespace {namespace:?}")), "{url}: {description}");
+        assert_eq!(warning(without_slash), None);
+    }
+
+    // Removing this slash would turn the namespace into the database.
+    assert!(warning("sql://a//prod").unwrap().starts_with("the database in the URL's path is empty"));
 }
 
 #[test]
@@ -341,7 +394,8 @@ fn passwords_settings_and_ordinary_names_may_contain_dollars_dots_and_brackets()
         "kv://svc$app:$(a)${b}$c`d`{{e.@a/prod",
         "kv://a?password=$ecret.&sentinel_password={{a)",
         "sql://a/shop?options=-csearch_path%3D$user&application_name=$HOST&sslrootcert=a.",
-        "kv://a.example.,[::1]",
+        "kv://me%:100%@a?password=%i&password_file=%d/pw",
+        "kv://a.example.,[::1],[fe80::1%eth0]:7",
         "kv://a.example./v1.2/{prod}",
         "kv://a/prod(eu)?root=/app[1]",
         "kv://a/a)b(c)",

@@ -46,6 +46,19 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
     lock.try_lock().await.expect("the key is free").release().await.unwrap();
 }
 
+#[tokio::test]
+async fn a_cancelled_acquisition_does_not_make_the_next_try_lock_busy() {
+    let server = server().await;
+    let (proxy, lock) = lock_behind_proxy(&server).await;
+    proxy.delay(Duration::from_millis(100));
+
+    for _ in 0..3 {
+        drop(timeout(Duration::from_millis(20), lock.try_lock()).await);
+
+        assert!(!is_busy(lock.try_lock().await));
+    }
+}
+
 /// The last attempt may be in flight when the timeout expires.
 #[tokio::test]
 async fn try_lock_for_reports_busy_even_if_its_last_poll_is_unanswered() {
