@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use futures_util::future::{join_all, select_all};
-use leasehold::admin::ContenderInfo;
+use leasehold::admin::{Admin, ContenderInfo};
 use leasehold_core::backend::quoted;
 use rustix::termios::{Winsize, tcgetwinsize};
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ struct Queue {
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    let Arguments { lock_target, recipe, format } = arguments;
+    let Arguments { lock_target, recipe, .. } = arguments;
     if lock_target.is_single_key() {
         return Err(lock_target.unsupported("watching", "use leasehold who"));
     }
@@ -54,9 +54,20 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let coordinator = connection.read_only()?.connect().await?;
     let admin = lock_target.admin(&coordinator);
 
+    let recipe = recipe.unwrap_or(RecipeArg::Mutex).recipe();
+    tokio::select! {
+        outcome = follow(&admin, arguments) => outcome,
+        error = lock_target.wait_unrecognised(&admin, recipe) => Err(error.into()),
+    }
+}
+
+/// Prints the queues whenever one of them changes.
+async fn follow(admin: &Admin, arguments: &Arguments) -> CliResult {
+    let Arguments { lock_target, recipe, format } = arguments;
+
     let mut queues = Vec::new();
     let mut watchers = Vec::new();
-    for (kind, name) in lock_target.locks(&admin, *recipe).await? {
+    for (kind, name) in lock_target.locks(admin, *recipe).await? {
         watchers.push(admin.watch(kind.recipe(), &name)?);
         queues.push(Queue { kind, name, contenders: Vec::new() });
     }

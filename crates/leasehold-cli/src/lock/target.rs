@@ -1,11 +1,15 @@
 //! Selecting a lock, either by name in the URL's namespace or by path in another client's layout.
 
+use std::future::pending;
+use std::time::Duration;
+
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use leasehold::admin::{Admin, ContenderInfo, QueueInfo, Recipe};
 use leasehold::interop::ClientLayout;
-use leasehold::{Coordinator, Election, Error, Mutex, RwLock, Semaphore};
+use leasehold::{Coordinator, Election, Error, ErrorKind, Mutex, RwLock, Semaphore};
 use leasehold_core::backend::{join_names, quoted};
+use tokio::time::sleep;
 
 use crate::contender::RecipeArg;
 use crate::exit::CliError;
@@ -22,6 +26,9 @@ const LAYOUTS: &[&str] = &[
 
 /// The only layout without a queue.
 const REDIS_PY: &str = "redis-py";
+
+/// How often a command that watches a path checks that it can still recognise the contenders.
+const RECOGNITION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Another client's layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,6 +159,19 @@ impl LockTarget {
         match self.queue_layout() {
             Some(layout) => coordinator.admin().layout(layout),
             None => coordinator.admin(),
+        }
+    }
+
+    /// Waits until the target is a path whose contenders can't be recognised, and returns the
+    /// reason. A stream would only keep retrying, and leave its last state on display.
+    pub(crate) async fn wait_unrecognised(&self, admin: &Admin, recipe: Recipe) -> Error {
+        let Some(path) = &self.path else { return pending().await };
+
+        loop {
+            match admin.contenders(recipe, path).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => return error,
+                Ok(_) | Err(_) => sleep(RECOGNITION_INTERVAL).await,
+            }
         }
     }
 

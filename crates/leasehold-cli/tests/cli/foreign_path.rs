@@ -1,13 +1,13 @@
-//! `leasehold` at a path shared with `etcdctl lock`.
+//! `leasehold` at a path shared with another client.
 
 use std::process::{Output, Stdio};
 
 use leasehold_fixtures::process::Worker;
-use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::fixture::{BINARY, TEST_TIMEOUT};
+use crate::fixture::{BINARY, TEST_TIMEOUT, check, spawn_cli};
 
 const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--layout", "etcd-v3"];
 
@@ -99,4 +99,64 @@ async fn invalid_path_and_layout_combinations_are_refused() {
         assert_eq!(ended.status.code(), Some(status), "{place:?}: {message}");
         assert!(message.contains(hint) && message.lines().count() == 1, "{place:?}: {message}");
     }
+}
+
+/// Starts a command that holds a shared path.
+async fn hold(url: &str, line: &str) -> Worker {
+    let words: Vec<_> = line.split(' ').chain(["--", "sh", "-c", "echo holding; exec sleep 600"]).collect();
+    let mut holder = spawn_cli(url, &words);
+    holder.expect("holding").await;
+    holder
+}
+
+/// Checks that no command calls the lock at `target` free, and that each error has `advice`.
+async fn assert_never_free(url: &str, target: &str, advice: &str) {
+    for command in ["who", "who --json", "watch", "ask", "force-release --yes"] {
+        let error = check(url, &format!("{command} {target}"), 70).await;
+        assert!(error.contains(advice), "{command} {target}: {error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_that_another_recipe_holds_is_not_called_free() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = &format!("zookeeper://{}?connect_timeout=30s&request_timeout=30s", server.endpoint());
+
+    for (path, holder, wrong, right) in [
+        ("/a", "elect --value me --layout curator", "--layout curator", "--layout curator --recipe election"),
+        ("/b", "run --shared --layout kazoo", "--layout kazoo", "--layout kazoo --recipe rw-lock"),
+        ("/c", "run --layout curator", "--layout kazoo", "--layout curator --recipe mutex"),
+    ] {
+        let _holder = hold(url, &format!("{holder} --path {path}")).await;
+
+        assert_never_free(url, &format!("--path {path} {wrong}"), right).await;
+
+        check(url, &format!("who --path {path} {right}"), 0).await;
+    }
+
+    let _holder = hold(url, "run --path /d --layout curator --permits 1/2").await;
+    assert_never_free(url, "--path /d --layout curator", "zkCli.sh").await;
+
+    let _holder = hold(url, "run --path /f --layout curator").await;
+    for command in ["leader", "leader --watch"] {
+        let error = check(url, &format!("{command} --path /f --layout curator"), 70).await;
+        assert!(error.contains("-lock-"), "{command}: {error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_lacks_the_final_slash_of_its_holder_is_refused() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let url = &format!("etcd://{}?root=/app&connect_timeout=30s&request_timeout=30s", server.endpoint());
+    let _holder = hold(url, "run --path /reports/ --layout etcd-v3").await;
+    let target = "--path /reports --layout etcd-v3";
+    let advice = r#"use the path "/reports/""#;
+
+    assert_never_free(url, target, advice).await;
+    for options in ["--no-wait", "--wait 1h", "--quiet"] {
+        let error = check(url, &format!("run {target} {options} -- true"), 70).await;
+        assert!(error.contains(advice), "{options}: {error}");
+    }
+
+    check(url, "run --path /reports/ --layout etcd-v3 --no-wait -- true", 75).await;
 }
