@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::Coordinator;
-use leasehold::admin::{Admin, ContenderInfo, Recipe};
+use leasehold::admin::{Admin, ContenderInfo, QueueStream, Recipe};
 use leasehold::observability::{SessionState, StatusReceiver};
+use leasehold::{Coordinator, Error};
 use leasehold_core::backend::quoted;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::contender::describe;
@@ -22,13 +23,34 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Blocker {
     admin: Admin,
     status: StatusReceiver,
-    recipe: Recipe,
+    /// The recipe whose holders we are waiting for.
+    recipe: watch::Sender<Recipe>,
     name: String,
 }
 
 impl Blocker {
     pub(crate) fn new(coordinator: &Coordinator, admin: Admin, recipe: Recipe, name: &str) -> Self {
-        Self { admin, status: coordinator.status(), recipe, name: name.to_owned() }
+        Self {
+            admin,
+            status: coordinator.status(),
+            recipe: watch::Sender::new(recipe),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Records that we are now waiting for the holders of `recipe`, which has the same name.
+    pub(crate) fn set_recipe(&self, recipe: Recipe) {
+        self.recipe.send_replace(recipe);
+    }
+
+    /// Returns a receiver for the recipe that we are waiting for.
+    pub(crate) fn recipe(&self) -> watch::Receiver<Recipe> {
+        self.recipe.subscribe()
+    }
+
+    /// Watches the queue of `recipe`.
+    pub(crate) fn watch(&self, recipe: Recipe) -> Result<QueueStream, Error> {
+        self.admin.watch(recipe, &self.name)
     }
 
     /// Adds the holder to the message about a lock that was not obtained.
@@ -61,7 +83,8 @@ impl Blocker {
             };
         }
 
-        match timeout(READ_TIMEOUT, self.admin.contenders(self.recipe, &self.name)).await {
+        let recipe = *self.recipe.borrow();
+        match timeout(READ_TIMEOUT, self.admin.contenders(recipe, &self.name)).await {
             Ok(contenders) => holders_text(&contenders.unwrap_or_default()),
             Err(_) => "; the service is not responding".to_owned(),
         }

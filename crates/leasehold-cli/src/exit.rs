@@ -57,7 +57,7 @@ Exit status:
   74   the lock was lost, about to expire, or held for --max-hold,
          and the command was terminated
   75   the lock was not acquired in time
-         run: also if the name is held as both plain and read/write
+         run: also if a nested run would wait for a shared hold
          history, forget: the occurrence is running
          schedule delete: the job has live replicas
   76   the server's certificate is not trusted

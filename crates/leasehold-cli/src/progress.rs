@@ -1,16 +1,18 @@
 //! Progress display during an acquisition.
 
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use leasehold::admin::ContenderInfo;
+use leasehold::admin::{ContenderInfo, QueueStream};
 use leasehold_core::backend::quoted;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
 use crate::blocker::{Blocker, holders_text};
-use crate::exit::CliError;
+use crate::exit::{CliError, NOT_OBTAINED};
 use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::mixed_kinds::{self, Outcome};
 use crate::lock::request::{AnyGuard, LockRequest};
 use crate::lock::service::Service;
 #[cfg(feature = "redis")]
@@ -52,18 +54,28 @@ pub(crate) async fn acquire_with_progress(
         Some(blocker) if !quiet && !line.is_visible() => Some(blocker.report_periodically()),
         _ => None,
     };
+    let on_wait = |recipe| {
+        if let Some(blocker) = &blocker {
+            blocker.set_recipe(recipe);
+        }
+    };
 
-    let acquired = tokio::select! {
-        acquired = request.acquire(service, lock_target, acquire_timeout) => acquired?,
+    let outcome = tokio::select! {
+        outcome = mixed_kinds::acquire(service, lock_target, request, acquire_timeout, on_wait) => outcome?,
         signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
-        never = show_progress(service, lock_target, request, &line), if !quiet => never?,
+        never = show_progress(service, blocker.as_ref(), name, &line), if !quiet => never?,
         Some(never) = OptionFuture::from(notes) => match never {},
     };
-    if let Some(guard) = acquired {
-        return Ok(WaitOutcome::Acquired(guard));
-    }
 
-    let error = acquire_timeout.error(name, quiet);
+    let error = match outcome {
+        Outcome::Acquired(guard) => return Ok(WaitOutcome::Acquired(guard)),
+        Outcome::CouldDeadlock if !quiet => {
+            let reason =
+                "is shared by an enclosing command and another one, so waiting for it could deadlock";
+            CliError::new(NOT_OBTAINED, format!("{} {reason}", quoted(name)))
+        }
+        Outcome::CouldDeadlock | Outcome::Busy => acquire_timeout.error(name, quiet),
+    };
     match blocker {
         Some(blocker) => Err(blocker.explain(error).await),
         None => Err(error),
@@ -73,34 +85,46 @@ pub(crate) async fn acquire_with_progress(
 /// Shows progress on a terminal until dropped. Without a terminal, only waits.
 async fn show_progress<T>(
     service: &Service,
-    lock_target: &LockTarget,
-    request: &LockRequest,
+    blocker: Option<&Blocker>,
+    name: &str,
     line: &StatusLine,
 ) -> Result<T, CliError> {
     if !line.is_visible() {
-        return std::future::pending().await;
+        return pending().await;
     }
 
     sleep(PROGRESS_DELAY).await;
-    let coordinator = match service {
-        Service::Queues(coordinator) => coordinator,
+    let blocker = match (service, blocker) {
         #[cfg(feature = "redis")]
-        Service::SingleKey(lock) => return single_key::show_waiting(lock, line).await,
+        (Service::SingleKey(lock), _) => return single_key::show_waiting(lock, line).await,
+        (Service::Queues(_), Some(blocker)) => blocker,
+        (Service::Queues(_), None) => return pending().await,
     };
 
-    let mut queue = lock_target.admin(coordinator).watch(request.recipe(), lock_target.name_or_path())?;
+    let mut recipe = blocker.recipe();
+    loop {
+        let queue = blocker.watch(*recipe.borrow_and_update())?;
+        tokio::select! {
+            never = show_queue(queue, name, line) => match never {},
+            _ = recipe.changed() => {}
+        }
+    }
+}
+
+/// Keeps the line up to date with `queue`.
+async fn show_queue(mut queue: QueueStream, name: &str, line: &StatusLine) -> ! {
     let mut seen = None;
     loop {
         tokio::select! {
             state = queue.next() => match state {
                 Some(state) => seen = Some(state),
-                None => return std::future::pending().await,
+                None => pending().await,
             },
             () = sleep(REFRESH_INTERVAL) => {}
         }
 
         if let Some(contenders) = &seen {
-            line.show(&progress_text(lock_target.name_or_path(), contenders));
+            line.show(&progress_text(name, contenders));
         }
     }
 }

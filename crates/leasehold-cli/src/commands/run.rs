@@ -10,17 +10,19 @@ use leasehold::config::parse_duration;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::acquire_timeout::AcquireTimeout;
-use crate::lock::mixed_kinds;
 use crate::lock::request::LockRequest;
 use crate::lock::service::Service;
 use crate::lock::target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
-use crate::supervise::{self, Hold, Limits, Signals};
+use crate::supervise::{self, Limits, Signals};
 
 /// Run a command under a lock
 ///
 /// Waits for the lock NAME, runs the command, releases the lock, and exits with the command's
 /// status. If the command exits normally, any daemons it started keep running.
+///
+/// A name is a single lock: the command also waits while NAME is held as another kind (plain,
+/// read/write or with --permits), although different kinds aren't served in order.
 ///
 /// SIGTERM and SIGINT are forwarded to all of the command's processes, even those in other process
 /// groups or sessions, and the lock is then held until the last one has exited. Other signals are
@@ -60,8 +62,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     /// Acquire the read/write lock NAME as a reader, sharing it with other readers. Give its
-    /// writers --exclusive, because leasehold exits with 75 rather than hold a name as both a plain
-    /// and a read/write lock
+    /// writers --exclusive, so that readers and writers are served in order
     #[arg(long, conflicts_with_all = ["exclusive", "permits"])]
     shared: bool,
     /// Acquire the read/write lock NAME as a writer
@@ -133,7 +134,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     };
 
     let Arguments { quiet, command, limits, .. } = arguments;
-    let waited = acquire(&service, lock_target, &request, acquire_timeout, quiet, &mut signals).await;
+    let waited =
+        acquire_with_progress(&service, lock_target, &request, acquire_timeout, quiet, &mut signals).await;
     let outcome = match waited {
         Ok(WaitOutcome::Acquired(guard)) => {
             supervise::run(lock_target.name_or_path(), guard, &command, &limits, min_hold, &mut signals).await
@@ -144,30 +146,4 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
 
     service.shutdown().await;
     outcome
-}
-
-/// Waits for the lock, but gives it back if the name is also held as [another kind](mixed_kinds).
-async fn acquire(
-    service: &Service,
-    lock_target: &LockTarget,
-    request: &LockRequest,
-    acquire_timeout: AcquireTimeout,
-    quiet: bool,
-    signals: &mut Signals,
-) -> Result<WaitOutcome, CliError> {
-    let waited =
-        acquire_with_progress(service, lock_target, request, acquire_timeout, quiet, signals).await?;
-    let WaitOutcome::Acquired(guard) = waited else { return Ok(waited) };
-
-    let keeps_trying = || guard.is_held() && acquire_timeout.has_time_left();
-    let checked = tokio::select! {
-        checked = mixed_kinds::check(service, lock_target, request, keeps_trying) => checked,
-        signal = signals.next_terminating(|| ()) => return Ok(WaitOutcome::Signalled(signal)),
-    };
-    if let Err(error) = checked {
-        // If this fails, the lock goes with the session.
-        let _ = guard.release().await;
-        return Err(error);
-    }
-    Ok(WaitOutcome::Acquired(guard))
 }

@@ -1,108 +1,241 @@
-//! Keeps a name from being held as a plain lock and as a read/write lock at the same time.
-//!
-//! The two are separate locks, whereas `flock` and `flock --shared` exclude each other.
+//! Makes a name a single lock, although the plain lock, the semaphore and the read/write lock of
+//! that name are stored separately.
 //!
 //! # Implementation
 //!
-//! 1. A command acquires its own lock first, and then reads the other kind's queue. The read
-//!    reflects everything that preceded the grant, so of two commands that hold different kinds, at
-//!    least one sees the other. Both may refuse.
-//! 2. Only holders count. A waiter makes the same check once it is granted the lock.
-//! 3. An enclosing `leasehold run` doesn't count either, so a job can take both locks.
-//! 4. On Kubernetes, a dead holder only expires once some process has watched it for a TTL. If
-//!    every command refused at once, none would, so the check waits for an overdue holder.
-//! 5. The check creates no entry, so it can be dropped at any time. The caller must release its
-//!    lock unless the check passes.
-//! 6. The check is part of the acquisition, so it keeps trying during an outage for as long as the
-//!    command would have waited, provided that it still has its lock.
+//! 1. A command acquires its own kind of lock first, and then reads the other kinds' queues. The
+//!    reads reflect everything that preceded the grant, so of two commands that hold different
+//!    kinds, at least one sees the other. Only a command that sees nobody runs.
+//! 2. Only holders count. A waiter makes the same check once it is granted its lock. An enclosing
+//!    `leasehold run` doesn't count either, so a job can take several kinds.
+//! 3. A command that sees a holder releases its own lock, watches that holder's queue and starts
+//!    over. It holds nothing while it waits, so it can't block a command nested in that holder. The
+//!    watch is only a wake-up.
+//! 4. Two commands can see each other. The one whose kind comes first in [`KINDS`] keeps its lock
+//!    for a [moment](TIE_BREAK), while the other gives way at once.
+//! 5. A nested command can't release the hold around it. If another command shares that hold, each
+//!    could be waiting for the other, so the nested command doesn't wait at all. Of two such
+//!    commands, the one whose enclosing hold began later always sees the other's.
+//! 6. On Kubernetes, a dead holder only expires once some process has watched it for a TTL. If
+//!    every command gave up at once, none would, so the check waits for an overdue holder.
+//! 7. The check is part of the acquisition, so it keeps trying during an outage for as long as the
+//!    command would have waited.
+//!
+//! The guard is the only state in the service, so dropping the future releases everything.
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use leasehold::Error;
 use leasehold::admin::{Admin, ContenderInfo, Recipe};
 use leasehold::config::DEFAULT_TIMEOUT;
-use leasehold_core::backend::quoted;
-use tokio::time::{Instant, sleep};
+use leasehold_core::backend::job_ids;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::blocker::holders_text;
-use crate::exit::{CliError, NOT_OBTAINED};
-use crate::lock::request::LockRequest;
+use crate::exit::CliError;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::request::{AnyGuard, LockRequest};
 use crate::lock::service::Service;
 use crate::lock::target::LockTarget;
+use crate::supervise::Hold;
+
+/// The kinds of lock that exclude each other, starting with the one that wins a tie.
+const KINDS: [Recipe; 3] = [Recipe::Mutex, Recipe::Semaphore, Recipe::RwLock];
+
+/// How long the winner of a tie waits for the other command to give way.
+const TIE_BREAK: Duration = Duration::from_secs(1);
 
 /// How often to check for a pending expiry. The check doesn't send a request.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Fails if the target is held as the other kind of lock, or if the service can't tell. The lock of
-/// `request` must already be held. An outage only fails the check once `keeps_trying` returns
-/// `false`.
-pub(crate) async fn check(
+/// The result of an acquisition.
+pub(crate) enum Outcome {
+    Acquired(AnyGuard),
+    /// The name was held until the timeout.
+    Busy,
+    /// The name is held, and the command is nested in a hold that another command shares.
+    CouldDeadlock,
+}
+
+/// Acquires the lock, at a time when its name isn't held as another kind. Calls `on_wait` with the
+/// kind whose holders the command is waiting for.
+pub(crate) async fn acquire(
     service: &Service,
     lock_target: &LockTarget,
     request: &LockRequest,
-    keeps_trying: impl Fn() -> bool,
-) -> Result<(), CliError> {
-    let coordinator = match service {
-        Service::Queues(coordinator) => coordinator,
-        #[cfg(feature = "redis")]
-        Service::SingleKey(_) => return Ok(()),
-    };
-    // At another client's path, that client's rules apply.
-    let Some(name) = lock_target.name() else { return Ok(()) };
-
-    let (other, description) = match request {
-        LockRequest::Mutex => (Recipe::RwLock, "with --shared or --exclusive"),
-        LockRequest::Shared | LockRequest::Exclusive => (Recipe::Mutex, "as a plain lock"),
-        LockRequest::Permits { .. } | LockRequest::Leadership { .. } => return Ok(()),
+    acquire_timeout: AcquireTimeout,
+    on_wait: impl Fn(Recipe),
+) -> Result<Outcome, CliError> {
+    let Some(kinds) = Kinds::of(service, lock_target, request, acquire_timeout) else {
+        let guard = request.acquire(service, lock_target, acquire_timeout).await?;
+        return Ok(guard.map_or(Outcome::Busy, Outcome::Acquired));
     };
 
-    let admin = coordinator.admin();
-    let read = async || loop {
-        match read_holders(&admin, other, name).await {
-            Err(error) if error.is_retryable() && keeps_trying() => sleep(RETRY_DELAY).await,
-            holders => return holders,
+    loop {
+        on_wait(kinds.own);
+        let could_deadlock = kinds.is_in_shared_hold().await?;
+        let own_timeout = if could_deadlock { AcquireTimeout::Immediate } else { acquire_timeout };
+        let Some(guard) = request.acquire(service, lock_target, own_timeout).await? else {
+            return Ok(if could_deadlock { Outcome::CouldDeadlock } else { Outcome::Busy });
+        };
+
+        let other = match kinds.find_other_after_tie_break().await? {
+            Some(other) => other,
+            // The lock can be lost while the check is waiting for the service.
+            None if !guard.is_held() && acquire_timeout.has_time_left() => continue,
+            None => return Ok(Outcome::Acquired(guard)),
+        };
+        // If this fails, the withdrawal continues in the background.
+        let _ = guard.release().await;
+        on_wait(other.kind);
+
+        if other.has_enclosing_holder {
+            return Ok(Outcome::CouldDeadlock);
         }
-    };
+        if !acquire_timeout.has_time_left() {
+            return Ok(Outcome::Busy);
+        }
 
-    let mut holders = read().await?;
-    if !holders.is_empty()
-        && let Some(due_in) = admin.pending_expiry(other, name).await?
-    {
-        wait_for_expiry(&admin, other, name, due_in).await?;
-        holders = read().await?;
-    }
-    if holders.is_empty() {
-        return Ok(());
-    }
-
-    // This isn't a usage error, because the holder may be dead and about to expire.
-    let holders = holders_text(&holders);
-    let message = format!(
-        "{} is in use {description}{holders}; plain and read/write locks don't exclude each \
-         other, so give every command that uses this name either --shared or --exclusive",
-        quoted(name)
-    );
-    Err(CliError::new(NOT_OBTAINED, message))
-}
-
-async fn read_holders(admin: &Admin, recipe: Recipe, name: &str) -> Result<Vec<ContenderInfo>, Error> {
-    let mut contenders = admin.contenders(recipe, name).await?;
-    contenders.retain(|contender| contender.holds() && !contender.is_of_enclosing_command());
-    Ok(contenders)
-}
-
-/// Waits until the holders that look dead have been removed or have renewed their sessions.
-async fn wait_for_expiry(admin: &Admin, recipe: Recipe, name: &str, due_in: Duration) -> Result<(), Error> {
-    let begun = Instant::now();
-    while begun.elapsed() < due_in.saturating_add(DEFAULT_TIMEOUT) {
-        sleep(EXPIRY_CHECK_INTERVAL).await;
-
-        let pending = admin.pending_expiry(recipe, name).await?;
-        if pending.is_none() {
-            break;
+        let freed = kinds.wait_until_free(other.kind);
+        match acquire_timeout {
+            AcquireTimeout::After(wait) => match timeout(wait.remaining(), freed).await {
+                Ok(freed) => freed?,
+                Err(_) => return Ok(Outcome::Busy),
+            },
+            AcquireTimeout::Never | AcquireTimeout::Immediate => freed.await?,
         }
     }
-    Ok(())
+}
+
+/// The locks with one name.
+struct Kinds<'a> {
+    admin: Admin,
+    name: &'a str,
+    own: Recipe,
+    acquire_timeout: AcquireTimeout,
+}
+
+/// A kind of lock that another command holds.
+struct HeldKind {
+    kind: Recipe,
+    /// `true` if an enclosing command shares the hold.
+    has_enclosing_holder: bool,
+}
+
+impl<'a> Kinds<'a> {
+    /// Returns `None` if no other kind of lock excludes the request.
+    fn of(
+        service: &Service,
+        lock_target: &'a LockTarget,
+        request: &LockRequest,
+        acquire_timeout: AcquireTimeout,
+    ) -> Option<Self> {
+        let admin = match service {
+            Service::Queues(coordinator) => Some(coordinator.admin()),
+            #[cfg(feature = "redis")]
+            Service::SingleKey(_) => None,
+        }?;
+        // At another client's path, that client's rules apply.
+        let name = lock_target.name()?;
+
+        let own = request.recipe();
+        KINDS.contains(&own).then_some(Self { admin, name, own, acquire_timeout })
+    }
+
+    /// Returns `true` if an enclosing command and another one hold our own kind together.
+    async fn is_in_shared_hold(&self) -> Result<bool, Error> {
+        let is_nested = job_ids().contains('.');
+        if !is_nested || self.own == Recipe::Mutex {
+            return Ok(false);
+        }
+
+        let held = self.read(self.own).await?;
+        Ok(held.is_some_and(|held| held.has_enclosing_holder))
+    }
+
+    /// Returns another kind that is held, unless its holders lose a tie and give way in time.
+    async fn find_other_after_tie_break(&self) -> Result<Option<HeldKind>, Error> {
+        let mut deadline = None;
+        loop {
+            let others = KINDS.into_iter().filter(|kind| *kind != self.own);
+            let held = try_join_all(others.map(|kind| self.read_after_expiry(kind))).await?;
+            let urgency = |held: &HeldKind| (!held.has_enclosing_holder, rank(held.kind));
+            let Some(other) = held.into_iter().flatten().min_by_key(urgency) else { return Ok(None) };
+
+            let deadline = *deadline.get_or_insert(Instant::now() + TIE_BREAK);
+            let wins_tie = rank(self.own) < rank(other.kind) && !other.has_enclosing_holder;
+            if !wins_tie || deadline <= Instant::now() {
+                return Ok(Some(other));
+            }
+
+            // On a slow service, the watch may be late, so read again either way.
+            timeout_at(deadline, self.wait_until_free(other.kind)).await.unwrap_or(Ok(()))?;
+        }
+    }
+
+    /// Like [`Self::read`], but first lets holders that look dead expire or renew their sessions.
+    async fn read_after_expiry(&self, kind: Recipe) -> Result<Option<HeldKind>, Error> {
+        let Some(held) = self.read(kind).await? else { return Ok(None) };
+        let Some(due_in) = self.pending_expiry(kind).await? else { return Ok(Some(held)) };
+
+        let begun = Instant::now();
+        while begun.elapsed() < due_in.saturating_add(DEFAULT_TIMEOUT) {
+            sleep(EXPIRY_CHECK_INTERVAL).await;
+
+            let pending = self.pending_expiry(kind).await?;
+            if pending.is_none() {
+                break;
+            }
+        }
+        self.read(kind).await
+    }
+
+    /// Returns `None` unless another command holds `kind`.
+    async fn read(&self, kind: Recipe) -> Result<Option<HeldKind>, Error> {
+        let contenders = self.retry(|| self.admin.contenders(kind, self.name)).await?;
+        if !contenders.iter().any(is_other_holder) {
+            return Ok(None);
+        }
+
+        let has_enclosing_holder =
+            contenders.iter().any(|contender| contender.holds() && contender.is_of_enclosing_command());
+        Ok(Some(HeldKind { kind, has_enclosing_holder }))
+    }
+
+    async fn pending_expiry(&self, kind: Recipe) -> Result<Option<Duration>, Error> {
+        self.retry(|| self.admin.pending_expiry(kind, self.name)).await
+    }
+
+    /// Repeats a read during an outage, for as long as the command may wait.
+    async fn retry<T, F: Future<Output = Result<T, Error>>>(&self, read: impl Fn() -> F) -> Result<T, Error> {
+        loop {
+            match read().await {
+                Err(error) if error.is_retryable() && self.acquire_timeout.has_time_left() => {
+                    sleep(RETRY_DELAY).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Waits until no other command seems to hold `kind`.
+    async fn wait_until_free(&self, kind: Recipe) -> Result<(), Error> {
+        let mut queue = self.admin.watch(kind, self.name)?;
+        while let Some(contenders) = queue.next().await {
+            if !contenders.iter().any(is_other_holder) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn rank(kind: Recipe) -> Option<usize> {
+    KINDS.iter().position(|listed| *listed == kind)
+}
+
+fn is_other_holder(contender: &ContenderInfo) -> bool {
+    contender.holds() && !contender.is_of_enclosing_command()
 }

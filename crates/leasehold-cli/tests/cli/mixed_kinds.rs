@@ -1,34 +1,117 @@
-//! `leasehold run` with a name that is used as both a plain lock and a read/write lock.
+//! `leasehold run` with a name that is used as several kinds of lock.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use leasehold_testkit::soon;
+use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::cron::database;
-use crate::fixture::{BINARY, check, spawn_cli, spawn_holder, status, wait_for_exit_code, wait_until_queued};
+use crate::fixture::{
+    BINARY, check, output, spawn_cli, spawn_holder, status, wait_for_exit_code, wait_until_queued,
+};
 use crate::job::start_redis;
 
+/// The options for each way to hold a name, with the recipe that stores it.
+const KINDS: [(&str, &str); 4] = [
+    ("--quiet", "mutex"),
+    ("--permits=1/2", "semaphore"),
+    ("--shared", "rw-lock"),
+    ("--exclusive", "rw-lock"),
+];
+
+/// Returns `true` if two commands with these options may run together.
+fn can_share(first: &str, second: &str) -> bool {
+    first == second && matches!(first, "--shared" | "--permits=1/2")
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_other_kind_is_refused_before_the_command_starts() {
+async fn a_name_is_one_lock_for_every_pair_of_kinds() {
     let (_directory, url) = &database();
 
-    for (name, held, refused, recipe) in [
-        ("a", &[][..], "--shared", "rw-lock"),
-        ("b", &[], "--exclusive --min-hold 1h", "rw-lock"),
-        ("c", &["--shared"], "--no-wait", "mutex"),
-        ("d", &["--exclusive"], "--quiet", "mutex"),
-    ] {
-        let (holder, _) = spawn_holder(url, name, held).await;
+    for (held, held_recipe) in KINDS {
+        let name = &format!("held{held}");
+        let (holder, _) = spawn_holder(url, name, &[held]).await;
 
-        let error = check(url, &format!("run {name} {refused} -- echo started"), 75).await;
+        for (wanted, recipe) in KINDS {
+            let expected = if can_share(held, wanted) { 0 } else { 75 };
+            let printed = check(url, &format!("run {name} {wanted} --no-wait -- printf ran"), expected).await;
 
-        assert!(error.contains("don't exclude each other") && !error.contains("started"), "{error}");
-        assert!(error.contains(&format!("pid {}", holder.pid().unwrap())), "{error}");
-        check(url, &format!("who {name} --recipe {recipe}"), 1).await;
-        check(url, &format!("run {name} --permits 1/2 -- true"), 0).await;
+            match (expected, wanted) {
+                (0, _) => assert_eq!(printed, "ran"),
+                (_, "--quiet") => assert_eq!(printed, ""),
+                _ => assert!(printed.contains(&format!("pid {}", holder.pid().unwrap())), "{printed}"),
+            }
+            if recipe != held_recipe {
+                check(url, &format!("who {name} --recipe {recipe}"), 1).await;
+            }
+        }
+    }
+}
+
+/// Checks that a command of each kind waits for the others. If two overlap, `mkdir` fails.
+pub(crate) async fn check_kinds_take_turns(url: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let script = format!("mkdir {0} && sleep 0.3 && rmdir {0}", directory.path().join("inside").display());
+
+    let runs = ["--quiet", "--permits=1/2", "--exclusive"]
+        .map(async |kind| output(url, &["run", "kinds", kind, "--", "sh", "-c", &script]).await);
+
+    for ended in join_all(runs).await {
+        assert!(ended.status.success(), "{ended:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_waits_for_another_kind_until_its_timeout() {
+    let (_directory, url) = &database();
+    let (holder, _) = spawn_holder(url, "a", &["--permits=1/2"]).await;
+    let mut waiters = ["--quiet", "--shared"].map(|kind| spawn_cli(url, &["run", "a", kind, "--", "true"]));
+
+    let error = check(url, "run a --exclusive --wait 3s -- true", 75).await;
+    assert!(error.contains("was not acquired within 3s"), "{error}");
+    holder.terminate();
+
+    for waiter in &mut waiters {
+        assert_eq!(wait_for_exit_code(waiter).await, Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_that_do_not_wait_never_overlap() {
+    let (directory, url) = &database();
+
+    for round in 0..5 {
+        let inside = directory.path().join(format!("inside-{round}"));
+        let script = format!("mkdir {0} && sleep 0.3 && rmdir {0}", inside.display());
+        let runs = ["--quiet", "--permits=1/2", "--exclusive"]
+            .map(async |kind| output(url, &["run", "a", kind, "--no-wait", "--", "sh", "-c", &script]).await);
+
+        for ended in join_all(runs).await {
+            assert!(matches!(ended.status.code(), Some(0 | 75)), "{ended:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nested_command_does_not_wait_for_one_that_shares_its_enclosing_hold() {
+    let (_directory, url) = &database();
+
+    for outer in ["--shared", "--permits=1/2"] {
+        let name = &format!("in{outer}");
+        let nested = |inner| format!("run {name} {outer} -- {BINARY} run {name} {inner} -- true");
+        check(url, &nested("--quiet"), 0).await;
+        let (_sharer, _) = spawn_holder(url, name, &[outer]).await;
+
+        for (inner, _) in KINDS {
+            // There is room for another reader, but both permits are taken.
+            let expected = if (outer, inner) == ("--shared", "--shared") { 0 } else { 75 };
+            let printed = check(url, &nested(inner), expected).await;
+
+            let is_silent = expected == 0 || inner == "--quiet";
+            assert_eq!(printed.contains("could deadlock"), !is_silent, "{outer} {inner}: {printed}");
+        }
     }
 }
 
@@ -53,7 +136,8 @@ async fn an_enclosing_run_and_its_waiters_do_not_count() {
 async fn a_holder_in_the_same_job_counts_unless_it_encloses_the_command() {
     let (_directory, url) = &database();
     let reader = format!("{BINARY} run a --shared -- sh -c 'echo in; exec sleep 600'");
-    let script = format!("{reader} & read line; {BINARY} run a -- true; echo status $?; kill $!; wait");
+    let script =
+        format!("{reader} & read line; {BINARY} run a --no-wait -- true; echo status $?; kill $!; wait");
     let mut job = spawn_cli(url, &["run", "outer", "--", "sh", "-c", &script]);
     job.expect("in").await;
 
@@ -67,7 +151,7 @@ async fn a_dead_holder_stops_counting_once_it_expires() {
 
     reader.kill().await;
 
-    soon(async { while status(url, &["run", "a", "--", "true"]).await != Some(0) {} }).await;
+    assert_eq!(status(url, &["run", "a", "--", "true"]).await, Some(0));
 }
 
 /// Relays a connection, but closes it at each request about a read/write lock until the outage that

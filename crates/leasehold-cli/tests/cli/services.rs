@@ -38,6 +38,7 @@ async fn check_mutual_exclusion(url: &str, directory: &Path) {
 pub(crate) async fn check_common_behaviour(url: &str) {
     let directory = tempfile::tempdir().unwrap();
     check_mutual_exclusion(url, directory.path()).await;
+    crate::mixed_kinds::check_kinds_take_turns(url).await;
     crate::incidents::check_restart(url).await;
 
     assert_eq!(status(url, &["run", "status", "--", "sh", "-c", "exit 7"]).await, Some(7));

@@ -300,6 +300,20 @@ async fn waiter_shows_progress_and_handles_ctrl_z_and_ctrl_c() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_shows_the_holder_of_another_kind() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    let (holder, _) = spawn_holder(&url, "a", &["--shared"]).await;
+    let line = format!("waiting for \"a\"; held by {} pid {}", host(&url, "a").await, holder.pid().unwrap());
+
+    shell.type_line("leasehold run a -- true");
+
+    shell.expect(&line);
+    shell.interrupt();
+    assert_eq!(shell.status().0, 130);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_warning_replaces_the_progress_line() {
     let (server, url) = start_redis().await;
     let mut leader = spawn_cli(&url, &["elect", "boss", "--value", "a"]);
