@@ -218,7 +218,8 @@ async fn a_row_that_mentions_a_synchronous_standby_does_not_skip_the_delay() {
     let (primary, standby) = synchronous_pair().await;
     drop(connect(config(&[primary.endpoint()])).await);
     let admin = Admin::of(&primary).await;
-    let stored = admin.text(&format!("SELECT encode(value, 'escape') FROM leasehold.registers WHERE {ROW}")).await;
+    let stored =
+        admin.text(&format!("SELECT encode(value, 'escape') FROM leasehold.registers WHERE {ROW}")).await;
     assert_eq!(stored, "timeline=00000001 synchronous=f advanced=t promoted_by=0");
     let older = stored.replace("synchronous=f", "synchronous=t");
     admin.run(&format!("UPDATE leasehold.registers SET value = '{older}' WHERE {ROW}")).await;
