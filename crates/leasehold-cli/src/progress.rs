@@ -18,14 +18,11 @@ use crate::lock::service::Service;
 #[cfg(feature = "redis")]
 use crate::lock::single_key;
 use crate::lock::target::LockTarget;
-use crate::status_line::StatusLine;
+use crate::status_line::{REFRESH_INTERVAL, StatusLine};
 use crate::supervise::Signals;
 
 /// Delay before progress is first shown.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
-
-/// Interval for redrawing the display.
-pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) enum WaitOutcome {
     Acquired(AnyGuard),

@@ -2,11 +2,15 @@
 
 use std::io::{self, IsTerminal, Write, stderr};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use leasehold_core::backend::escape_text;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
 use crate::supervise::own_group;
+
+/// Interval for redrawing a display.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether stderr currently ends with a status line.
 static IS_SHOWN: AtomicBool = AtomicBool::new(false);

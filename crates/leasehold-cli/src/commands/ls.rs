@@ -15,7 +15,7 @@ use crate::contender::{RecipeArg, queue_json};
 use crate::denials::Denials;
 use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
-use crate::progress::REFRESH_INTERVAL;
+use crate::status_line::REFRESH_INTERVAL;
 use crate::stored_names::StoredNames;
 
 /// List the names that have a holder, a waiter or stored data

@@ -12,8 +12,7 @@ use crate::exit::CliError;
 use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::target::LockTarget;
 use crate::output::{escape_bytes, format_duration};
-use crate::progress::REFRESH_INTERVAL;
-use crate::status_line::StatusLine;
+use crate::status_line::{REFRESH_INTERVAL, StatusLine};
 
 /// Connects. `ttl` overrides the URL's TTL.
 pub(crate) async fn connect(

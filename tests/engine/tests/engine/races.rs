@@ -217,7 +217,7 @@ async fn try_lock_is_not_busy_because_of_an_abandoned_attempt_of_its_coordinator
                 "lock" => assert!(timeout(millis(100), mutex.lock()).await.is_err()),
                 _ => assert!(mutex.try_lock_for(millis(100)).await.is_err()),
             }
-            // A lost reply takes a whole request timeout to notice, which is also the retry's limit.
+            // Noticing a lost reply takes a request timeout, which is also the retry's limit.
             sleep(if matches!(fault, Fault::LoseReply) { secs(1) } else { Duration::ZERO }).await;
 
             let retried = mutex.try_lock().await;
