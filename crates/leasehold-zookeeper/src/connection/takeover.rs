@@ -1,6 +1,6 @@
 //! Lets a new client take over a session whose client was refused on reconnection.
 //!
-//! zookeeper-client 0.11.2 restores its watches before SASL authentication has finished. A server
+//! zookeeper-client 0.11.3 restores its watches before SASL authentication has finished. A server
 //! that enforces SASL then closes the connection, and the client stops with `AuthFailed`. The
 //! session is still alive, though, and a client without watches can continue it.
 //!

@@ -14,13 +14,14 @@
 //!    can't join the watch in the meantime, so anyone who waits after a reload starts with a fresh
 //!    read.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
-//!    Persistent watches are not restored, so their users add them again themselves.
+//!    It restores persistent watches too, but the server doesn't report what they have missed, so
+//!    their users start over after a reconnect.
 //! 6. A shared future appears to be pending while another thread is polling it. We poll `fired`
 //!    under a mutex so that [`RegisteredWatch::is_pending`] sees every event that the client has
 //!    delivered.
 //!
 //! **Path budget.** When the client reconnects, it sends all watched paths to the server, which
-//! takes several requests if they exceed 128 KiB. `zookeeper-client` 0.11.2 treats the second reply
+//! takes several requests if they exceed 128 KiB. `zookeeper-client` 0.11.3 treats the second reply
 //! as an error, and the session never reconnects. We therefore limit each client to
 //! [`MAX_PATH_BYTES`] of watched paths, or [`MAX_PERSISTENT_PATH_BYTES`] including observers.
 //! Beyond that, nodes are [polled in batches](super::polled_nodes). For a node that can't be, such

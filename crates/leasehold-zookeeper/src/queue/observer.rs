@@ -17,10 +17,9 @@
 //! 4. If an event can't be applied directly, we list the queue instead. This happens for a foreign
 //!    node, a saturated directory, or a [mode change](super::update_entry), which looks like a
 //!    removal.
-//! 5. zookeeper-client 0.11.2 does not restore a persistent watch after reconnecting. Before
-//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. For both reasons,
-//!    every listing after the first adds the watch again. After a reconnect, all nodes get new
-//!    stamps.
+//! 5. The client restores a persistent watch after reconnecting, but the server doesn't report what
+//!    changed in between, so all nodes get new stamps. Before ZooKeeper 3.9, a one-shot data watch
+//!    on the directory replaces the persistent one, so every listing after the first adds it again.
 //! 6. If the [path budget](crate::connection::watches) is exhausted, the directory is polled until
 //!    there is room again.
 //! 7. A server that uses `WatchManagerOptimized` rejects persistent watches. In that case, the

@@ -46,7 +46,7 @@ impl DirectoryWatch {
     }
 
     /// Returns the path of the next node that changes. Returns `None` once the connection has
-    /// broken, because the client doesn't restore the watch. Cancel safe.
+    /// broken, because a restored watch doesn't report the changes that it missed. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<String> {
         // The watcher panics if the client's task was dropped.
         let event = AssertUnwindSafe(self.watcher.changed()).catch_unwind().await.ok()?;
