@@ -1,12 +1,6 @@
 //! Extra clients, which renew or close a session while its main client is disconnected.
-//!
-//! A client closes its session when its last handle is dropped. If it is disconnected, it keeps
-//! trying for longer than the TTL before giving up. The session may still exist at that point,
-//! because a new leader restarts every session's TTL. A [`SessionCloser`] can then close it using a
-//! new client.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,9 +9,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
-use crate::client::NoOp;
 use crate::client::ensemble::{ClientSettings, TLS_PREFIX, silence_timeout};
 use crate::client::spawner::connect_on_tokio;
+use crate::client::{NoOp, wait_for_state};
 
 /// The effect of dropping an extra client.
 enum OnDrop {
@@ -72,6 +66,18 @@ impl Dialer {
         timeout(3 * self.silence_timeout(), touch).await.unwrap_or(Err(Error::Timeout))
     }
 
+    /// Makes one attempt to close the session over a short connection.
+    pub(crate) async fn close(&self, session: SessionInfo) -> Result<(), Error> {
+        let client = self.connect(session, OnDrop::CloseSession).await?;
+        let states = client.state_watcher();
+        drop(client);
+
+        match wait_for_state(states, |state| state != SessionState::SyncConnected).await {
+            SessionState::Closed => Ok(()),
+            _ => Err(Error::ConnectionLoss),
+        }
+    }
+
     /// Returns the cause of a failed connection, which the client hides.
     pub(crate) async fn find_cause(self) -> Option<BackendError> {
         tokio::select! {
@@ -108,48 +114,4 @@ impl Dialer {
         let message = format!("renewal: ZooKeeper at {}: {refusal}", names.join(","));
         Some(BackendError::new(BackendErrorKind::Unavailable, message))
     }
-}
-
-/// A handle for closing a session after its client has stopped.
-#[derive(Clone)]
-pub(crate) struct SessionCloser {
-    session: SessionInfo,
-    dialer: Dialer,
-}
-
-/// Closes the client's session. Returns a closer for retrying if the service did not confirm.
-pub(crate) async fn close_session(client: Arc<Client>, dialer: Dialer) -> Option<SessionCloser> {
-    // If its runtime has shut down, the client never reports that it has terminated.
-    let time_limit = client.session_timeout() * 2;
-    let closer = SessionCloser { session: client.session().clone(), dialer };
-
-    match timeout(time_limit, drop_and_wait_terminated(client)).await {
-        Ok(SessionState::Closed) => None,
-        _ => Some(closer),
-    }
-}
-
-impl SessionCloser {
-    /// Closes the session with a new client. Returns `false` if the service was unreachable.
-    pub(crate) async fn close(&self) -> bool {
-        match self.dialer.connect(self.session.clone(), OnDrop::CloseSession).await {
-            Ok(client) => {
-                let final_state = drop_and_wait_terminated(Arc::new(client)).await;
-                final_state == SessionState::Closed
-            }
-            Err(error) => error == Error::SessionExpired,
-        }
-    }
-}
-
-/// Drops a handle and returns the client's final state, once all handles are dropped.
-async fn drop_and_wait_terminated(client: Arc<Client>) -> SessionState {
-    let mut states = client.state_watcher();
-    drop(client);
-
-    let mut state = states.state();
-    while !state.is_terminated() {
-        state = states.changed().await;
-    }
-    state
 }

@@ -15,7 +15,7 @@ pub(crate) mod survey;
 pub(crate) mod tls;
 pub(crate) mod transaction;
 
-use zookeeper_client::{Client, Error, SessionState};
+use zookeeper_client::{Client, Error, SessionState, StateWatcher};
 
 pub(crate) use self::catch_up::{CatchUp, NoOp};
 pub(crate) use self::disconnect_tracker::DisconnectTracker;
@@ -35,4 +35,16 @@ pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
             _ => states.changed().await,
         };
     }
+}
+
+/// Returns the first state that `is_awaited` accepts, starting with the current one.
+pub(crate) async fn wait_for_state(
+    mut states: StateWatcher,
+    is_awaited: impl Fn(SessionState) -> bool,
+) -> SessionState {
+    let mut state = states.state();
+    while !is_awaited(state) {
+        state = states.changed().await;
+    }
+    state
 }

@@ -20,8 +20,8 @@
 //! 6. The task shuts the session down when the service reports that it has ended, or when the local
 //!    deadline passes. Otherwise the entries of lost locks would keep blocking waiters. The client
 //!    also abandons a session after 7/5 of the TTL without a connection, though the service may
-//!    keep that session until it is [closed](crate::client::extra_client). The task exits when the
-//!    session ends.
+//!    keep that session until it is [closed](Connection::close). The task exits when the session
+//!    ends.
 //! 7. A restarted server may grant a shorter TTL than the deadline assumes, so every reconnect
 //!    starts a [survey](crate::client::survey). If it finds a shorter TTL, the deadline moves
 //!    earlier and later renewals are ignored. The next session then gets timers that match the new

@@ -5,6 +5,7 @@
 mod access;
 mod batches;
 mod clock_jumps;
+mod closing;
 mod costs;
 mod current_answers;
 mod deadlines;
