@@ -162,6 +162,7 @@ table! {
     sessions::renewals_keep_a_session_alive_past_its_ttl "Session 2"
     sessions::one_session_serves_many_queues "Session 3"
     sessions::close_removes_entries_and_tombstones "Session 4"
+    sessions::close_removes_entries_promptly_after_a_long_outage "Session 4"
     sessions::a_dropped_session_expires_after_its_ttl "Session 1, Session 4"
     sessions::a_disconnected_session_is_marked_lost_before_it_expires "Session 2"
     sessions::a_session_survives_a_brief_disconnect "Session 2"

@@ -133,6 +133,29 @@ pub(super) async fn close_removes_entries_and_tombstones(fixture: Fixture) {
     soon("a second close finishes", client.session.close()).await;
 }
 
+/// The engine closes a lost session again once the service is back. If that call waits for a client
+/// that is still backing off, the process queues behind its own entries until they expire.
+pub(super) async fn close_removes_entries_promptly_after_a_long_outage(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    // The outage lasts for two request timeouts, and the session could outlive it by three more.
+    let request_timeout = fixture.ttl() / 5;
+    let set_timeout = |options| SessionOptions { request_timeout, ..options };
+    let session = fixture.session_with(fixture.service.backend(), set_timeout).await;
+    let client = QueueClient::new(session, &fixture.path("q"));
+    let attempt = client.enqueue_new().await;
+
+    fixture.service.cut().await;
+    futures::join!(soon("close gives up", client.session.close()), sleep(request_timeout * 2));
+    fixture.service.heal().await;
+    soon("a second close finishes", client.session.close()).await;
+
+    assert_eq!(
+        fixture.keys_of(attempt).await,
+        Vec::<String>::new(),
+        "the keys are deleted before the second `close` returns"
+    );
+}
+
 /// Fractions of a second to add to a TTL. They expose a backend that truncates the TTL or rounds it
 /// to the nearest second, without reporting the result.
 const TTL_FRACTIONS: [Duration; 2] = [Duration::from_millis(900), Duration::from_millis(490)];
