@@ -46,7 +46,7 @@ test_version() {
             ;;
         zookeeper)
             env "$selected" cargo test "${without_tools[@]}" --test zookeeper_backend -- \
-                shared_cluster:: low_limit_on_multi_reads --include-ignored
+                shared_cluster:: sasl_watches:: low_limit_on_multi_reads --include-ignored
             ;;
     esac
     env "$selected" ci/chaos.sh --service "$service" --minutes 2

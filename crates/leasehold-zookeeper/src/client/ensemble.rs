@@ -106,6 +106,7 @@ pub(crate) struct ClientSettings {
     root: String,
     /// `true` if there is a single host, with at most one address of each family.
     pub(crate) is_single_server: bool,
+    pub(crate) uses_sasl: bool,
     #[cfg(feature = "tls")]
     certificates: Option<SessionCertificates>,
 }
@@ -152,6 +153,7 @@ impl Ensemble {
             servers,
             root: self.config.root.clone().unwrap_or_default(),
             is_single_server,
+            uses_sasl: self.config.login.as_ref().is_some_and(|login| login.method != AuthMethod::Digest),
             #[cfg(feature = "tls")]
             certificates: match &self.tls_settings {
                 Some(tls_settings) => Some(tls_settings.for_session().await?),

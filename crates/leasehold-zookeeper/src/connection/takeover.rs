@@ -5,7 +5,8 @@
 //! session is still alive, though, and a client without watches can continue it.
 //!
 //! **zookeeper-client 0.12 makes this workaround unnecessary.** When you upgrade, remove this file
-//! and the special cases in other files, which all mention `takeover`.
+//! and the special cases in other files, which all mention `takeover`. The same goes for
+//! [`watch_restore`](super::watch_restore), which deals with servers that don't enforce SASL.
 //!
 //! # Implementation
 //!

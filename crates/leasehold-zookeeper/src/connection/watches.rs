@@ -15,7 +15,8 @@
 //!    read.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
 //!    It restores persistent watches too, but the server doesn't report what they have missed, so
-//!    their users start over after a reconnect.
+//!    their users start over after a reconnect. With SASL, a reconnect also fires every one-shot
+//!    watch, because [restoring them is unreliable](super::watch_restore).
 //! 6. A shared future appears to be pending while another thread is polling it. We poll `fired`
 //!    under a mutex so that [`RegisteredWatch::is_pending`] sees every event that the client has
 //!    delivered.
@@ -43,6 +44,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Client, Error, EventType, OneshotWatcher, SessionState, Stat};
 
+use super::watch_restore::WatchRestore;
 use crate::client::DisconnectTracker;
 use crate::layout::Layout;
 use crate::layout::listing::{Children, as_unsigned};
@@ -202,6 +204,7 @@ pub(crate) struct Watches {
     register_bytes: Arc<AtomicUsize>,
     /// Set once a server has rejected a persistent watch on a directory of registers.
     pub(crate) lacks_persistent: AtomicBool,
+    restore: WatchRestore,
     closing: CancellationToken,
 }
 
@@ -240,7 +243,7 @@ impl Drop for Reservation {
 }
 
 impl Watches {
-    pub(crate) fn new(client: &Client, closing: CancellationToken) -> Self {
+    pub(super) fn new(client: &Client, restore: WatchRestore, closing: CancellationToken) -> Self {
         // Several backends can hold clones of the application's client, and its id is the only way
         // to tell that they share it.
         static BYTES_BY_CLIENT: LazyLock<Mutex<HashMap<i64, Arc<AtomicUsize>>>> =
@@ -256,6 +259,7 @@ impl Watches {
             unused_bytes: Arc::default(),
             register_bytes: Arc::default(),
             lacks_persistent: AtomicBool::new(false),
+            restore,
             closing,
         }
     }
@@ -298,7 +302,8 @@ impl Watches {
 
         let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget().bytes());
         let is_watched = reservation.is_some();
-        let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
+        let register = register_watch(client.clone(), kind, path.to_owned(), is_watched, self.restore);
+        let registered = register.boxed().shared();
         let watch = Arc::new(Watch { key: key.clone(), reservation, watches: self.clone(), registered });
         table.insert(key, Arc::downgrade(&watch));
 
@@ -372,13 +377,14 @@ async fn register_watch(
     kind: WatchKind,
     path: String,
     is_watched: bool,
+    restore: WatchRestore,
 ) -> Result<RegisteredWatch, Error> {
     // Subscribe before sending, to see every later disconnection.
     let disconnect_tracker = DisconnectTracker::from_now(&client);
 
     let (initial, fired) = if is_watched {
         let (initial, watcher) = read_and_watch(&client, kind, &path).await?;
-        (initial, watcher.map(|watcher| wait_event(watcher, disconnect_tracker).boxed().shared()))
+        (initial, watcher.map(|watcher| wait_event(watcher, disconnect_tracker, restore).boxed().shared()))
     } else {
         let initial = read_without_watch(&client, kind, &path).await?;
         (initial, Some(wait_next_poll().boxed().shared()))
@@ -434,12 +440,19 @@ async fn wait_next_poll() -> NodeEvent {
     NodeEvent::Changed
 }
 
-async fn wait_event(watcher: OneshotWatcher, disconnect_tracker: DisconnectTracker) -> NodeEvent {
+async fn wait_event(
+    watcher: OneshotWatcher,
+    disconnect_tracker: DisconnectTracker,
+    restore: WatchRestore,
+) -> NodeEvent {
     // The watcher panics if the client's task is dropped while the session is open. This happens
     // when the client's runtime shuts down.
-    let Ok(event) = AssertUnwindSafe(watcher.changed()).catch_unwind().await else {
-        return NodeEvent::SessionEnded;
+    let event = tokio::select! {
+        biased;
+        event = AssertUnwindSafe(watcher.changed()).catch_unwind() => event,
+        () = restore.wait_possibly_lost(&disconnect_tracker) => return NodeEvent::Changed,
     };
+    let Ok(event) = event else { return NodeEvent::SessionEnded };
 
     match event.event_type {
         EventType::NodeDeleted if disconnect_tracker.has_stayed_connected() => NodeEvent::Deleted,

@@ -1,57 +1,28 @@
 //! Reconnecting to a server that enforces SASL, which takes a new client if there are watches.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use leasehold_core::backend::{
-    BackendError, KeyKind, KeyPath, LockBackend, LossReason, RegisterWriteOutcome, Session,
-};
+use leasehold_core::backend::{BackendError, KeyKind, KeyPath, LossReason, RegisterWriteOutcome, Session};
 use leasehold_core::config::Namespace;
 use leasehold_core::{Coordinator, LossCause};
-use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::ZooKeeperServer;
 use leasehold_fixtures::{long_timeout_builder, spawn_lock, until};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tempfile::NamedTempFile;
 use tokio::task::JoinHandle;
 
 use crate::fixture::*;
 use crate::registers::write;
 use crate::request_log::{Request, RequestLog};
+use crate::sasl_fixture::{ENFORCE_SASL, open_session, sasl_backend, sasl_options, set_password};
 
 /// The request that restores one-shot watches.
 const SET_WATCHES: Request = Request::Other(101);
 
-/// Longer than the server's tick, so that a brief disconnection is over before a short connection
-/// renews the session.
-const LONG_TICK: Duration = Duration::from_secs(5);
-
 /// Starts a server that only admits the SASL user `app`, and returns it with its JAAS file.
 async fn enforcing_server() -> (ZooKeeperServer, NamedTempFile) {
-    let jaas = NamedTempFile::new().unwrap();
-    set_password(&jaas, "secret");
-
-    let options = ServerOptions::default()
-        .arg(format!("-Djava.security.auth.login.config={}", jaas.path().display()))
-        .arg("-Dzookeeper.authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-        .arg("-Dzookeeper.sessionRequireClientSASLAuth=true")
-        .arg("-Dzookeeper.fips-mode=false");
-    (ZooKeeperServer::start(options).await, jaas)
-}
-
-/// Takes effect when the server starts.
-fn set_password(jaas: &NamedTempFile, password: &str) {
-    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
-    std::fs::write(jaas, format!("Server {{ {module} required user_app=\"{password}\"; }};\n")).unwrap();
-}
-
-fn sasl_backend(endpoint: &str) -> ZooKeeperBackend {
-    ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).sasl("app", "secret").tick(LONG_TICK)).unwrap()
-}
-
-async fn open_session(endpoint: &str, namespace: &Namespace) -> Arc<dyn Session> {
-    let backend = sasl_backend(endpoint);
-    soon(retry_transient(|| backend.open_session(options(namespace)))).await
+    let (options, jaas) = sasl_options();
+    (ZooKeeperServer::start(options.arg(ENFORCE_SASL)).await, jaas)
 }
 
 async fn connect(endpoint: &str, namespace: &Namespace) -> Coordinator {

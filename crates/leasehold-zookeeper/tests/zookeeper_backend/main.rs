@@ -29,6 +29,10 @@ mod register_costs;
 mod registers;
 mod request_log;
 mod round_trips;
+#[cfg(feature = "sasl")]
+mod sasl_fixture;
+#[cfg(feature = "sasl")]
+mod sasl_watches;
 mod saturation;
 mod server_limits;
 mod server_logs;
