@@ -28,6 +28,8 @@ mod prefix_watches;
 mod register_costs;
 mod registers;
 mod request_log;
+#[cfg(feature = "sasl")]
+mod rolling_restart;
 mod round_trips;
 #[cfg(feature = "sasl")]
 mod sasl_fixture;
