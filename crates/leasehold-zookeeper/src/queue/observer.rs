@@ -23,11 +23,15 @@
 //! 6. If the [path budget](crate::connection::watches) is exhausted, the directory is polled until
 //!    there is room again.
 //! 7. A server that uses `WatchManagerOptimized` rejects persistent watches. In that case, the
-//!    replica sets a one-shot watch on the children and lists them whenever it fires. Like polling,
-//!    this misses changes to values, which the engine's reconciliation picks up.
+//!    replica sets a one-shot watch on the children and lists them whenever it fires.
+//! 8. Neither fallback reports changes to values, so the nodes that have been read are
+//!    [polled](super::value_poll), and get a new stamp if they differ. We compare the *oldest*
+//!    version that was read since the last stamp, because one caller's read of a newer version
+//!    doesn't wake another caller that is waiting.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::{FutureExt, Stream, TryFutureExt, future, stream, try_join};
@@ -44,6 +48,7 @@ use crate::connection::{Connection, watch_retry};
 use crate::error::{self, Idempotency};
 use crate::layout::{Child, NodeName};
 use crate::queue::reader::QueueReader;
+use crate::queue::value_poll::ValuePoll;
 use crate::queue::wait::queue_changed;
 
 pub(crate) struct Observer {
@@ -52,6 +57,7 @@ pub(crate) struct Observer {
     /// `false` if entries in this kind of queue never change mode.
     can_change_mode: bool,
     nodes: Mutex<Nodes>,
+    value_poll: ValuePoll,
 }
 
 #[derive(Default)]
@@ -84,6 +90,8 @@ struct Node {
     stamp: u64,
     /// The real version, if a read has found it since the last stamp.
     version: Option<u64>,
+    /// The oldest version that a read has found since the last stamp; see clause 8.
+    oldest_version: Option<u64>,
 }
 
 impl Node {
@@ -122,9 +130,25 @@ impl Nodes {
     }
 
     fn put(&mut self, name: NodeName, position: u64) -> ListedEntry {
-        let node = Node { name, position, stamp: self.next_stamp(), version: None };
+        let node = Node { name, position, stamp: self.next_stamp(), version: None, oldest_version: None };
         self.by_attempt.insert(name.attempt, node);
         node.listed()
+    }
+
+    /// Returns the nodes that have been read, each with the oldest version that a waiter may have.
+    fn read_versions(&self) -> Vec<(NodeName, u64)> {
+        self.by_attempt.values().filter_map(|node| Some((node.name, node.oldest_version?))).collect()
+    }
+
+    /// Gives new stamps to those of the nodes that are still listed.
+    fn restamp(&mut self, names: &[NodeName]) -> Vec<EntryChange> {
+        let mut changes = Vec::new();
+        for name in names {
+            let Some(known) = self.by_attempt.get(&name.attempt).copied() else { continue };
+            let entry = self.put(known.name, known.position);
+            changes.push(EntryChange::Put(entry));
+        }
+        changes
     }
 
     fn apply(&mut self, event: EventType, name: NodeName, can_change_mode: bool) -> Effect {
@@ -167,9 +191,20 @@ enum WatchState {
     OneShot,
 }
 
+/// What happened first in a queue without a persistent watch.
+enum Unwatched<T> {
+    ListingChanged(T),
+    ValuesChanged(Vec<EntryChange>),
+}
+
 impl Observer {
-    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>, can_change_mode: bool) -> Self {
-        Self { connection, reader, can_change_mode, nodes: Mutex::default() }
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        reader: Arc<QueueReader>,
+        can_change_mode: bool,
+        value_poll: ValuePoll,
+    ) -> Self {
+        Self { connection, reader, can_change_mode, nodes: Mutex::default(), value_poll }
     }
 
     pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
@@ -186,7 +221,9 @@ impl Observer {
         if let Some(node) = nodes.by_attempt.get_mut(&entry.attempt)
             && node.stamp <= sent_after
         {
+            let oldest = node.oldest_version.unwrap_or(entry.version).min(entry.version);
             node.version = Some(entry.version);
+            node.oldest_version = Some(oldest);
         }
     }
 
@@ -242,19 +279,45 @@ impl Observer {
             WatchState::Polling => {
                 let path = &self.reader.directory().path;
                 let seen = Seen::Children(self.nodes.lock().listed_revision);
-                polled_nodes::wait_changed(&self.connection, path, seen, Some(Budget::Persistent)).await;
-                self.open().await
+                let changed =
+                    polled_nodes::wait_changed(&self.connection, path, seen, Some(Budget::Persistent));
+                match self.poll_values_until(changed).await {
+                    Unwatched::ListingChanged(()) => self.open().await,
+                    Unwatched::ValuesChanged(changes) => return Some((WatchEvent::Changed(changes), state)),
+                }
             }
             WatchState::OneShot => {
                 let revision = self.nodes.lock().listed_revision;
-                let changed = queue_changed(&self.connection, &self.reader, revision).await;
-                changed.map(|()| WatchState::OneShot)
+                let changed = queue_changed(&self.connection, &self.reader, revision);
+                match self.poll_values_until(changed).await {
+                    Unwatched::ListingChanged(outcome) => outcome.map(|()| WatchState::OneShot),
+                    Unwatched::ValuesChanged(changes) => return Some((WatchEvent::Changed(changes), state)),
+                }
             }
         };
 
         match next {
             Ok(state) => Some((WatchEvent::Resync, state)),
             Err(error) => Some((WatchEvent::Denied(error), WatchState::Closed)),
+        }
+    }
+
+    /// Polls the values until one of them differs or `listing_changed` completes. See clause 8.
+    async fn poll_values_until<T>(&self, listing_changed: impl Future<Output = T>) -> Unwatched<T> {
+        let mut listing_changed = pin!(listing_changed);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.value_poll.wait_due() => {}
+                outcome = &mut listing_changed => return Unwatched::ListingChanged(outcome),
+            }
+
+            let versions = self.nodes.lock().read_versions();
+            let changed = self.value_poll.find_changed(&self.connection, &self.reader, &versions).await;
+            let changes = self.nodes.lock().restamp(&changed);
+            if !changes.is_empty() {
+                return Unwatched::ValuesChanged(changes);
+            }
         }
     }
 

@@ -23,6 +23,7 @@ mod handoff;
 mod incompatible_server;
 mod interop;
 mod liveness;
+mod polled_values;
 mod polling;
 mod prefix_watches;
 mod register_costs;
