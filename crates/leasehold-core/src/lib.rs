@@ -196,6 +196,12 @@ pub mod register {
     };
 }
 
+/// Copying stored data between namespaces, for the CLI's `export` and `import`.
+#[doc(hidden)]
+pub mod transfer {
+    pub use crate::recipes::transfer::{ImportPlan, ImportStep, Item};
+}
+
 /// Types that describe a [`Schedule`] and its runs.
 pub mod schedule {
     pub use crate::recipes::schedule::{

@@ -25,6 +25,12 @@ use crate::util::job::{are_ids_of_ancestor, job_ids};
 pub struct EntryId(pub(super) AttemptId);
 
 impl EntryId {
+    /// Returns `true` if the same session created both entries.
+    #[doc(hidden)]
+    pub fn shares_session_with(self, other: Self) -> bool {
+        self.0.session_nonce() == other.0.session_nonce()
+    }
+
     pub(crate) fn attempt(self) -> AttemptId {
         self.0
     }

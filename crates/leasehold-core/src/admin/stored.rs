@@ -42,7 +42,7 @@ impl Stored {
         Stored::Schedule,
     ];
 
-    fn kind(self) -> KeyKind {
+    pub(crate) fn kind(self) -> KeyKind {
         match self {
             Stored::Register => KeyKind::Register,
             Stored::Barrier => KeyKind::Barrier,

@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! A counter is a register that contains a decimal number. An increment reads the number and writes
-//! the sum with a compare-and-set, which is applied at most once. See
-//! [`crate::client::register::write`], which also deals with dropped futures.
+//! A counter is a register that contains a decimal number, possibly surrounded by whitespace. An
+//! increment reads the number and writes the sum with a compare-and-set, which is applied at most
+//! once. See [`crate::client::register::write`], which also deals with dropped futures.
 
 use std::fmt;
 use std::future::ready;
@@ -155,7 +155,7 @@ impl Counter {
 
     fn number(&self, operation: &'static str, record: &RegisterRecord) -> Result<i64, Error> {
         let Some(value) = &record.value else { return Ok(0) };
-        let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+        let number = std::str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok());
         number.ok_or_else(|| self.key.error(ErrorKind::Corrupt, operation, "the value is not a number"))
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod rw_lock;
 pub(crate) mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod single_flight;
+pub(crate) mod transfer;
 
 // rustdoc lists methods in the order of their modules, and `Mutex::cohort` belongs at the end.
 pub(crate) mod cohort;

@@ -41,6 +41,9 @@ pub(crate) const MAX_WRITE_IDS: usize = 16;
 
 const FORMAT: &str = "leasehold/1";
 
+/// The largest size of a header with a single write id, whose base can have 20 digits.
+pub(crate) const MAX_FIRST_HEADER_BYTES: usize = FORMAT.len() + " :\n".len() + 20 + 16;
+
 /// The content of a placeholder.
 pub(crate) const PLACEHOLDER: &[u8] = b"leasehold/1 reserved\n";
 

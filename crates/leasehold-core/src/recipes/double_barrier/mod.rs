@@ -118,6 +118,7 @@ mod round;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use round::check_double_barrier;
+pub(super) use round::is_round;
 
 use std::fmt;
 use std::ops::Deref;

@@ -87,6 +87,11 @@ impl Round {
     }
 }
 
+/// Returns `true` if `value` is an encoded round.
+pub(crate) fn is_round(value: &[u8]) -> bool {
+    Round::decode(value).is_some()
+}
+
 /// Checks that a decoded round can have a successor and survives an encoding round trip.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_double_barrier(bytes: &[u8]) -> bool {

@@ -15,6 +15,7 @@
 //!
 //! The modules linked above take care of cancellation.
 
+pub(super) mod counts;
 mod round;
 mod waiter;
 

@@ -64,7 +64,7 @@ impl From<Record> for Completion {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Record {
+pub(crate) struct Record {
     pub(super) completed_at: SystemTime,
     pub(super) duration: Duration,
     pub(super) expires_at: Option<SystemTime>,
@@ -75,7 +75,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn is_expired(&self, now: SystemTime) -> bool {
+    pub(crate) fn is_expired(&self, now: SystemTime) -> bool {
         self.expires_at.is_some_and(|expires_at| expires_at <= now)
     }
 
@@ -94,7 +94,7 @@ impl Record {
     }
 
     /// Decodes a register's value. Returns `None` for a damaged value.
-    pub(super) fn decode(value: &Bytes) -> Option<Self> {
+    pub(crate) fn decode(value: &Bytes) -> Option<Self> {
         let end = value.iter().position(|byte| *byte == b'\n')?;
         let line = std::str::from_utf8(&value[..end]).ok()?;
         let field = |name: &str| line.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));

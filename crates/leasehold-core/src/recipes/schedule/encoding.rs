@@ -85,6 +85,11 @@ pub(super) fn is_unreadable_state(error: &Error) -> bool {
     error.kind() == ErrorKind::Corrupt && error.backend_kind().is_none()
 }
 
+/// Returns `true` if `value` is a state that this build can read.
+pub(crate) fn is_state(value: &[u8]) -> bool {
+    State::decode(value).is_ok()
+}
+
 impl State {
     pub(super) fn encode(&self) -> Bytes {
         let mut writer = Writer { text: format!("{FORMAT_PREFIX}{FORMAT}\n") };

@@ -68,6 +68,7 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::encoding::check_schedule;
+pub(super) use self::encoding::is_state;
 use self::encoding::{is_unreadable_state, read_state};
 pub use self::info::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, StartedRun};
 use self::last_read::LastRead;
