@@ -19,12 +19,13 @@ tests:
       - { series: leasehold_unclaimed_items, values: 0x20 7x10 0x30 }
       - { series: leasehold_offering_members, values: 0x16 1x2 0 1x10 0x30 }
       - { series: leasehold_withdrawals_pending, values: 0x20 1x10 0x30 }
+      - { series: leasehold_shedding_coordinators, values: 0x16 1x2 0 1x10 0x30 }
       - { series: 'leasehold_long_waiters{kind="locks"}', values: 0x10 1x2 0x7 3x10 0x30 }
       - { series: 'leasehold_long_waiters{kind="elections"}', values: 1x60 }
       - { series: 'leasehold_session_changes_total{change="refused"}', values: _x20 1+9x10 91x30 }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 19m, exp_samples: [] }
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 27m, exp_samples: [{ value: 13 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 27m, exp_samples: [{ value: 14 }] }
       - { expr: ALERTS, eval_time: 50m, exp_samples: [] }
   # A process starts, and all is well.
   - interval: 1m

@@ -82,6 +82,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Callers are waiting a long time for a lock. Find its name in the "waiting long" event, then run leasehold why NAME.
+      - alert: LeaseholdShedding
+        expr: leasehold_shedding_coordinators > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The service is overloaded, so this process is shedding lock calls. Send fewer calls or add capacity.
       - alert: LeaseholdNoSession
         expr: rate(leasehold_session_changes_total{change="refused"}[2m]) > 0
         for: 3m
