@@ -5,8 +5,8 @@ use clap::{Parser, Subcommand};
 #[cfg(feature = "postgres")]
 use crate::commands::schema;
 use crate::commands::{
-    ask, completions, cron, doctor, elect, force_release, forget, get, history, leader, ls, once, run,
-    schedule, watch, who, why,
+    ask, completions, cron, delete, doctor, elect, export, force_release, forget, get, history, import,
+    leader, ls, once, run, schedule, set, watch, who, why,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -41,6 +41,10 @@ pub(crate) enum Command {
     Leader(leader::Arguments),
     Ls(ls::Arguments),
     Get(get::Arguments),
+    Set(set::Arguments),
+    Delete(delete::Arguments),
+    Export(export::Arguments),
+    Import(import::Arguments),
     Who(who::Arguments),
     Why(why::Arguments),
     Ask(ask::Arguments),

@@ -6,7 +6,7 @@ use leasehold::backend::Mode;
 use leasehold::config::HolderInfo;
 use serde_json::{Value, json};
 
-use crate::output::{format_duration, format_timestamp};
+use crate::output::{escape_bytes, format_duration, format_timestamp};
 
 /// A recipe's name on the command line and in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -67,20 +67,31 @@ pub(crate) fn describe(contender: &ContenderInfo) -> String {
     format!("{host} pid {pid}{purpose}")
 }
 
+/// The columns that a table only has if some contender needs them.
+#[derive(Clone, Copy)]
+struct OptionalColumns {
+    claims: bool,
+    values: bool,
+}
+
 /// Returns the column headers for [`row`].
-fn column_headers(shows_claims: bool) -> Vec<String> {
+fn column_headers(columns: OptionalColumns) -> Vec<String> {
     let mut headers = vec!["#", "STANDING"];
-    if shows_claims {
+    if columns.claims {
         headers.extend(["STATE", "CLAIMS"]);
     }
-    headers.extend(["HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "PURPOSE"]);
+    headers.extend(["HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "ENTRY"]);
+    if columns.values {
+        headers.push("VALUE");
+    }
+    headers.push("PURPOSE");
     headers.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns a contender's table row. `position` starts at 1.
-fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<String> {
+fn row(position: usize, contender: &ContenderInfo, columns: OptionalColumns) -> Vec<String> {
     let mut row = vec![position.to_string(), contender.state.to_string()];
-    if shows_claims {
+    if columns.claims {
         row.extend(claims_cells(contender));
     }
 
@@ -93,8 +104,28 @@ fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<St
         None => row.extend(["?".to_owned(), "?".to_owned(), "?".to_owned()]),
     }
 
-    row.extend([mode(contender.mode), contender.fencing_token.to_string(), purpose_cell(contender)]);
+    row.extend([mode(contender.mode), contender.fencing_token.to_string(), contender.entry.to_string()]);
+    if columns.values {
+        row.push(value_cell(contender));
+    }
+    row.push(purpose_cell(contender));
     row
+}
+
+/// Returns the value that a member or candidate has published.
+fn value(contender: &ContenderInfo) -> &[u8] {
+    contender.details.as_ref().map_or(&[], |details| &details.value)
+}
+
+/// Returns the start of a contender's value. `--json` has all of it.
+fn value_cell(contender: &ContenderInfo) -> String {
+    const MAX_BYTES: usize = 60;
+
+    match value(contender) {
+        [] => "-".to_owned(),
+        value if value.len() > MAX_BYTES => escape_bytes(&value[..MAX_BYTES]) + "…",
+        value => escape_bytes(value),
+    }
 }
 
 /// Returns a contender's purpose, and who has asked for its lock or has taken it.
@@ -168,11 +199,14 @@ pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInf
 }
 
 pub(crate) fn table(contenders: &[ContenderInfo]) -> String {
-    let shows_claims = contenders.iter().any(|contender| claims(contender).is_some());
+    let columns = OptionalColumns {
+        claims: contenders.iter().any(|contender| claims(contender).is_some()),
+        values: contenders.iter().any(|contender| !value(contender).is_empty()),
+    };
 
-    let mut rows = vec![column_headers(shows_claims)];
+    let mut rows = vec![column_headers(columns)];
     for (index, contender) in contenders.iter().enumerate() {
-        rows.push(row(index + 1, contender, shows_claims));
+        rows.push(row(index + 1, contender, columns));
     }
     crate::output::table(&rows)
 }

@@ -14,18 +14,22 @@ pub(crate) const NO_HOLDER: u8 = 1;
 pub(crate) const NO_RECORD: u8 = 1;
 /// `schedule` found no schedule of the given name.
 pub(crate) const NO_SCHEDULE: u8 = 1;
-/// `get` found no register of the given name.
+/// `get` or `delete` found no register of the given name.
 pub(crate) const NO_REGISTER: u8 = 1;
 /// `schedule ls` found a job that is overdue or failing.
 pub(crate) const OVERDUE_OR_FAILING: u8 = 2;
 /// The command line, the URL or a name is invalid.
 pub(crate) const USAGE: u8 = 64;
+/// A value or an export file is damaged or too large.
+pub(crate) const BAD_DATA: u8 = 65;
 /// The service is unreachable.
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// The service or this machine behaved unexpectedly.
 pub(crate) const SOFTWARE: u8 = 70;
 /// The operating system returned an error.
 pub(crate) const OS: u8 = 71;
+/// A register has another version, or an import would replace data.
+pub(crate) const CONFLICT: u8 = 73;
 /// The lock was lost.
 pub(crate) const LOST: u8 = 74;
 /// The lock was not obtained in time, or the occurrence is running.
@@ -47,19 +51,24 @@ Exit status:
   1    who, why, ask: the lock has no holder
          history, forget: the job has no such record
          schedule: there is no such schedule
-         get: there is no such register
+         get, delete: there is no such register
+         ask, force-release: there is no such --entry
   2    schedule ls: a job is overdue or failing
   64   the command line, the URL or a name is invalid
+  65   set, import, export: the data is damaged or too large
   69   the service is unreachable
   70   the service sent an invalid reply or lacks a required feature
          once, history: also if the occurrence has a damaged record
   71   the operating system returned an error
+  73   set, delete: the register does not have the given version
+         import: different data exists
   74   the lock was lost, about to expire, or held for --max-hold,
          and the command was terminated
   75   the lock was not acquired in time
          run: also if a nested run would wait for a shared hold
          history, forget: the occurrence is running
          schedule delete: the job has live replicas
+         import: a job, schedule or double barrier is in use
   76   the server's certificate is not trusted
   77   the service rejected the user or denied permission
   126  the command cannot be run
@@ -116,6 +125,14 @@ impl CliError {
         Self::new(USAGE, message)
     }
 
+    /// Converts an error from storing the user's data, for which `TooLarge` is the data's fault.
+    pub(crate) fn from_write(error: Error) -> Self {
+        match error.kind() {
+            ErrorKind::TooLarge => Self { status: BAD_DATA, ..error.into() },
+            _ => error.into(),
+        }
+    }
+
     /// Creates a silent error for output closed by its reader, such as `head`.
     pub(crate) fn broken_pipe() -> Self {
         Self::new(status_of(Signal::PIPE.as_raw()), "")
@@ -142,6 +159,7 @@ impl From<Error> for CliError {
             ErrorKind::Unauthenticated | ErrorKind::PermissionDenied => NO_PERMISSION,
             ErrorKind::Lost | ErrorKind::Stopped => LOST,
             ErrorKind::InUse => NOT_OBTAINED,
+            ErrorKind::Conflict => CONFLICT,
             _ => SOFTWARE,
         };
 
@@ -194,9 +212,11 @@ mod tests {
             NO_HOLDER,
             OVERDUE_OR_FAILING,
             USAGE,
+            BAD_DATA,
             UNAVAILABLE,
             SOFTWARE,
             OS,
+            CONFLICT,
             LOST,
             NOT_OBTAINED,
             UNTRUSTED,

@@ -2,12 +2,15 @@
 
 mod args;
 mod blocker;
+mod claimant;
 mod commands;
 mod connection;
 mod contender;
 mod denials;
 mod exit;
+mod export_file;
 mod lock;
+mod member_eviction;
 mod misplaced_secret;
 mod occurrence;
 mod output;
@@ -89,6 +92,10 @@ async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
         Command::Leader(arguments) => commands::leader::run(&connection, &arguments).await,
         Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,
         Command::Get(arguments) => commands::get::run(&connection, &arguments).await,
+        Command::Set(arguments) => commands::set::run(&connection, arguments).await,
+        Command::Delete(arguments) => commands::delete::run(&connection, &arguments).await,
+        Command::Export(arguments) => commands::export::run(&connection, &arguments).await,
+        Command::Import(arguments) => commands::import::run(&connection, &arguments).await,
         Command::Who(arguments) => commands::who::run(&connection, &arguments).await,
         Command::Why(arguments) => commands::why::run(&connection, &arguments).await,
         Command::Ask(arguments) => commands::ask::run(&connection, &arguments).await,

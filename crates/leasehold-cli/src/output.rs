@@ -158,7 +158,8 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
-    let widths: Vec<_> = (0..columns).map(width).collect();
+    // The last column needs no padding, and may contain a very long value.
+    let widths: Vec<_> = (0..columns.saturating_sub(1)).map(width).chain([0]).collect();
 
     let mut text = String::new();
     for row in rows {
@@ -166,7 +167,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
         let cells: Vec<_> = row
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| cell.to_string() + &" ".repeat(width - cell.chars().count()))
+            .map(|(cell, width)| cell.to_string() + &" ".repeat(width.saturating_sub(cell.chars().count())))
             .collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');

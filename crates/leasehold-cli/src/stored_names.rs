@@ -83,6 +83,6 @@ fn job_of((kind, name): &(Stored, String)) -> Option<&str> {
 }
 
 /// Returns a single word, like the name of a recipe.
-fn cli_name(kind: Stored) -> String {
+pub(crate) fn cli_name(kind: Stored) -> String {
     kind.to_string().replace(' ', "-")
 }

@@ -53,8 +53,13 @@ pub(crate) fn print(coordinator: &Coordinator) {
 }
 
 /// Reports when a problem with the service appears and when it clears. This is for processes that
-/// keep retrying. Each warning is printed after `delay`, unless the task is aborted first.
-pub(crate) fn print_problems(coordinator: &Coordinator, delay: Duration) -> JoinHandle<()> {
+/// keep retrying. Each warning ends with the problem's `effect`, and is printed after `delay`
+/// unless the task is aborted first.
+pub(crate) fn print_problems(
+    coordinator: &Coordinator,
+    effect: &'static str,
+    delay: Duration,
+) -> JoinHandle<()> {
     let mut status = coordinator.status();
     tokio::spawn(async move {
         let mut printed = None;
@@ -73,7 +78,7 @@ pub(crate) fn print_problems(coordinator: &Coordinator, delay: Duration) -> Join
                 && printed != current.last_error
             {
                 sleep(delay).await;
-                output::note(&format!("warning: {error}; still trying"));
+                output::note(&format!("warning: {error}; {effect}"));
                 printed = Some(error.clone());
             }
 

@@ -1,6 +1,7 @@
 //! `leasehold ask`.
 
 use clap::Args;
+use leasehold::admin::{Admin, EntryId};
 use leasehold_core::backend::quoted;
 use serde_json::json;
 
@@ -31,6 +32,9 @@ pub(crate) struct Arguments {
     /// The recipe to act on, if several recipes with this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
+    /// Ask only the holder or waiter with this entry, as shown by leasehold who
+    #[arg(long, value_name = "ID")]
+    entry: Option<EntryId>,
     #[command(flatten)]
     format: Format,
 }
@@ -45,19 +49,19 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
 
     let coordinator = connection.connect().await?;
-    let admin = lock_target.admin(&coordinator);
-    let name = lock_target.name_or_path();
-    let asked = match lock_target.held_lock(&admin, arguments.recipe).await? {
-        Some(lock) => admin.ask_to_release(lock.kind.recipe(), lock.name, requester_name("ask")).await?,
-        None => 0,
-    };
+    let outcome = ask(&lock_target.admin(&coordinator), arguments).await;
     close_session(&coordinator).await;
+    let asked = outcome?;
 
+    let name = lock_target.name_or_path();
     if arguments.format.json {
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {
         let text = match asked {
             0 => format!("{} has no holder", quoted(name)),
+            _ if let Some(entry) = arguments.entry => {
+                format!("{}: {entry} was asked to release it", quoted(name))
+            }
             1 => format!("{}: its holder was asked to release it", quoted(name)),
             _ => format!("{}: its {asked} holders were asked to release it", quoted(name)),
         };
@@ -65,4 +69,34 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
 
     if asked > 0 { Ok(Exit::SUCCESS) } else { Ok(Exit::Status(NO_HOLDER)) }
+}
+
+/// Returns the number of contenders that were asked.
+async fn ask(admin: &Admin, arguments: &Arguments) -> Result<usize, CliError> {
+    let Arguments { lock_target, recipe, entry, .. } = arguments;
+    let lock = match *entry {
+        Some(entry) => {
+            let lock = lock_target.lock_with_entry(admin, *recipe, entry).await?;
+            lock.ok_or_else(|| lock_target.no_entry_error(entry))?
+        }
+        None => match lock_target.held_lock(admin, *recipe).await? {
+            Some(lock) => lock,
+            None => return Ok(0),
+        },
+    };
+
+    if lock.has_partition_member() {
+        return Err(CliError::usage(format!(
+            "asking the members of the partition {} would move no items; stop a member's process to drain \
+             it, or evict a stuck one with leasehold force-release --entry",
+            quoted(&lock.name)
+        )));
+    }
+
+    let recipe = lock.kind.recipe();
+    let requester = requester_name("ask");
+    match *entry {
+        Some(entry) => Ok(admin.ask_entry_to_release(recipe, lock.name, entry, requester).await?.into()),
+        None => Ok(admin.ask_to_release(recipe, lock.name, requester).await?),
+    }
 }

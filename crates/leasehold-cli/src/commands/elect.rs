@@ -76,7 +76,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     // Exiting during an outage would put a supervised process into a crash loop.
     let coordinator = builder.connect_lazy()?;
     warnings::print(&coordinator);
-    let problems = warnings::print_problems(&coordinator, PROBLEM_DELAY);
+    let problems = warnings::print_problems(&coordinator, "still trying", PROBLEM_DELAY);
     let service = Service::Queues(coordinator);
 
     let quiet = false;

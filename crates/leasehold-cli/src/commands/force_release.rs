@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold::Coordinator;
-use leasehold::admin::Released;
+use leasehold::admin::{Admin, ContenderInfo, EntryId, Released};
 use leasehold::config::{HolderInfo, parse_duration};
 use leasehold_core::backend::quoted;
 use serde_json::json;
 
+use crate::claimant::Claimant;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::target::LockTarget;
+use crate::member_eviction;
 use crate::output::{self, Format};
+
+const COMMAND: &str = "force-release";
 
 /// Take a lock away from its holder
 ///
@@ -29,6 +33,10 @@ use crate::output::{self, Format};
 ///
 /// For a leasehold once job, NAME selects the running occurrence. If several are running, specify
 /// NAME/OCCURRENCE.
+///
+/// To evict one member of a partition, give the group's name and the member's --entry. This skips
+/// the grace period and also frees the member's items, so that the other members take them. A
+/// blocked task may still be working on such an item, and a healthy member rejoins at once.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -36,6 +44,9 @@ pub(crate) struct Arguments {
     /// The recipe to act on, if several recipes with this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
+    /// Evict only the holder or waiter with this entry, as shown by leasehold who
+    #[arg(long, value_name = "ID")]
+    entry: Option<EntryId>,
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
@@ -61,7 +72,10 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
 
     let coordinator = connection.connect().await?;
-    let outcome = release(&coordinator, arguments).await;
+    let outcome = match arguments.entry {
+        Some(entry) => release_entry(&coordinator, arguments, entry).await,
+        None => release(&coordinator, arguments).await,
+    };
     close_session(&coordinator).await;
     outcome
 }
@@ -69,20 +83,115 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = arguments.lock_target.admin(coordinator).grace(arguments.grace);
     let name = arguments.lock_target.name_or_path();
-    let Some(lock) = arguments.lock_target.held_lock(&admin, arguments.recipe).await? else {
-        return print_outcome(name, Released::WasFree, arguments.format);
+
+    let outcome = match arguments.lock_target.held_lock(&admin, arguments.recipe).await? {
+        Some(lock) => {
+            match lock.holders.len() {
+                1 => output::note("1 holder will be evicted"),
+                count => {
+                    output::note(&format!("{count} holders will be evicted; to choose one, pass --entry"))
+                }
+            }
+
+            let is_confirmed = confirm(&lock.holders, arguments)?;
+            if !is_confirmed {
+                return Ok(Exit::SUCCESS);
+            }
+            admin.force_release(lock.kind.recipe(), lock.name, requester_name(COMMAND)).await?
+        }
+        None => Released::WasFree,
     };
 
-    if !arguments.yes {
-        let is_confirmed = prompt_for_confirmation(&contender::table(&lock.holders))?;
-        if !is_confirmed {
-            output::note("nothing was released");
-            return Ok(Exit::SUCCESS);
-        }
+    let claimant = match arguments.lock_target.name() {
+        Some(name) => Claimant::find(coordinator, name, arguments.recipe).await,
+        None => None,
+    };
+    print_outcome(name, outcome, claimant, arguments.format)
+}
+
+async fn release_entry(coordinator: &Coordinator, arguments: &Arguments, entry: EntryId) -> CliResult {
+    let admin = arguments.lock_target.admin(coordinator);
+    let name = arguments.lock_target.name_or_path();
+    let Some(lock) = arguments.lock_target.lock_with_entry(&admin, arguments.recipe, entry).await? else {
+        return resume_eviction(&admin, arguments, entry).await;
+    };
+
+    let is_confirmed = confirm(&lock.holders, arguments)?;
+    if !is_confirmed {
+        return Ok(Exit::SUCCESS);
     }
 
-    let outcome = admin.force_release(lock.kind.recipe(), lock.name, requester_name("force-release")).await?;
-    print_outcome(name, outcome, arguments.format)
+    // A partition's member ignores requests, so there is no point in waiting for it.
+    let is_member = lock.has_partition_member();
+    let admin = admin.grace(if is_member { Duration::ZERO } else { arguments.grace });
+    let requester = requester_name(COMMAND);
+    let outcome = admin.force_release_entry(lock.kind.recipe(), &lock.name, entry, &requester).await?;
+
+    if is_member {
+        let freed = member_eviction::free_items(&admin, name, entry, &requester).await?;
+        return print_eviction(name, freed, arguments.format);
+    }
+
+    let claimant = match lock.kind {
+        RecipeArg::Partition => Claimant::find(coordinator, name, None).await,
+        _ => None,
+    };
+    print_outcome(name, outcome, claimant, arguments.format)
+}
+
+/// Frees the items of a member that has already left its group. Fails if there is no such member.
+async fn resume_eviction(admin: &Admin, arguments: &Arguments, entry: EntryId) -> CliResult {
+    let Arguments { lock_target, recipe, format, .. } = arguments;
+    let group = match lock_target.name() {
+        Some(name) if matches!(recipe, None | Some(RecipeArg::Group)) => name,
+        _ => return Err(lock_target.no_entry_error(entry)),
+    };
+
+    // The items of a member that has rejoined belong to its new entry.
+    let has_rejoined = member_eviction::has_membership(admin, group, entry).await?;
+    if has_rejoined {
+        return Err(lock_target.no_entry_error(entry));
+    }
+
+    let left = member_eviction::item_entries(admin, group, entry).await?;
+    let holders: Vec<_> = left.into_iter().map(|(_, contender)| contender).collect();
+    if holders.is_empty() {
+        return Err(lock_target.no_entry_error(entry));
+    }
+
+    let is_confirmed = confirm(&holders, arguments)?;
+    if !is_confirmed {
+        return Ok(Exit::SUCCESS);
+    }
+
+    let freed = member_eviction::free_items(admin, group, entry, &requester_name(COMMAND)).await?;
+    print_eviction(group, freed, *format)
+}
+
+/// Asks the user, unless `--yes` was given.
+fn confirm(holders: &[ContenderInfo], arguments: &Arguments) -> Result<bool, CliError> {
+    if arguments.yes {
+        return Ok(true);
+    }
+
+    let is_confirmed = prompt_for_confirmation(&contender::table(holders))?;
+    if !is_confirmed {
+        output::note("nothing was released");
+    }
+    Ok(is_confirmed)
+}
+
+fn print_eviction(group: &str, freed: usize, format: Format) -> CliResult {
+    if format.json {
+        output::json(&json!({ "name": group, "released": "by-force", "items": freed }))?;
+    } else {
+        output::line(&format!(
+            "{}: the member was evicted, and its items were freed ({freed}); a blocked task may still be \
+             working, and a healthy member rejoins at once",
+            quoted(group)
+        ))?;
+    }
+    Ok(Exit::SUCCESS)
 }
 
 #[cfg(feature = "redis")]
@@ -90,9 +199,13 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
     use crate::lock::acquire_timeout::AcquireTimeout;
     use crate::lock::single_key::{connect, summary};
 
+    if arguments.entry.is_some() {
+        return Err(arguments.lock_target.unsupported("entries", "omit --entry"));
+    }
+
     let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let Some(holder) = lock.holder().await? else {
-        return print_outcome(lock.key(), Released::WasFree, arguments.format);
+        return print_outcome(lock.key(), Released::WasFree, None, arguments.format);
     };
 
     if !arguments.yes {
@@ -107,7 +220,7 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
     // The holder of a single key cannot be asked, so there is no grace period.
     let is_removed = lock.force_release(&holder).await?;
     let outcome = if is_removed { Released::ByForce } else { Released::ByHolder };
-    print_outcome(lock.key(), outcome, arguments.format)
+    print_outcome(lock.key(), outcome, None, arguments.format)
 }
 
 /// Returns the name of this process for a release request.
@@ -116,7 +229,8 @@ pub(crate) fn requester_name(command: &str) -> String {
     format!("leasehold {command} on {} pid {}", us.host, us.pid)
 }
 
-fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
+/// Prints the outcome, along with the member that still claims the lock.
+fn print_outcome(name: &str, outcome: Released, claimant: Option<Claimant>, format: Format) -> CliResult {
     let (word, text) = match outcome {
         Released::WasFree => ("was-free", "the lock had no holder"),
         Released::ByHolder => ("by-holder", "the lock was released within the grace period"),
@@ -124,9 +238,16 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
     };
 
     if format.json {
-        output::json(&json!({ "name": name, "released": word }))?;
+        let mut document = json!({ "name": name, "released": word });
+        if let Some(claimant) = claimant {
+            document["claimed_by"] = claimant.json();
+        }
+        output::json(&document)?;
     } else {
         output::line(&format!("{}: {text}", quoted(name)))?;
+        if let Some(claimant) = claimant {
+            claimant.print(format)?;
+        }
     }
     Ok(Exit::SUCCESS)
 }

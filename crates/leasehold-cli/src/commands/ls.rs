@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     no_stored: bool,
     /// Poll all holders and waiters every second until interrupted. On a terminal, this shows a
     /// live view. Otherwise, the list is printed whenever it changes (as a single array with
-    /// --json)
+    /// --json). Stored data is left out
     #[arg(long)]
     watch: bool,
     /// Always refused: other programs' locks cannot be listed
@@ -138,9 +138,18 @@ async fn list(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
 /// Mentions the namespace, in case it was mistyped.
 fn note_empty(coordinator: &Coordinator, arguments: &Arguments) {
     let Arguments { prefix, recipe, no_stored, watch, .. } = arguments;
-    let is_filtered = !prefix.is_empty() || recipe.is_some() || *no_stored || *watch;
-    let outcome = if is_filtered { "nothing matches" } else { "nothing to list" };
-    output::note(&format!("{outcome} in the namespace {}", quoted(coordinator.namespace().as_str())));
+    let namespace = quoted(coordinator.namespace().as_str());
+
+    output::note(&if *watch {
+        format!(
+            "no holder or waiter matches in the namespace {namespace}; --watch leaves out stored data, but \
+             leasehold get --prefix --watch follows registers"
+        )
+    } else if !prefix.is_empty() || recipe.is_some() || *no_stored {
+        format!("nothing matches in the namespace {namespace}")
+    } else {
+        format!("nothing to list in the namespace {namespace}")
+    });
 }
 
 /// Polls, because the backends cannot watch a whole namespace.

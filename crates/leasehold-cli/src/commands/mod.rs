@@ -3,12 +3,15 @@
 pub(crate) mod ask;
 pub(crate) mod completions;
 pub(crate) mod cron;
+pub(crate) mod delete;
 pub(crate) mod doctor;
 pub(crate) mod elect;
+pub(crate) mod export;
 pub(crate) mod force_release;
 pub(crate) mod forget;
 pub(crate) mod get;
 pub(crate) mod history;
+pub(crate) mod import;
 pub(crate) mod leader;
 pub(crate) mod ls;
 pub(crate) mod man;
@@ -17,6 +20,7 @@ pub(crate) mod run;
 pub(crate) mod schedule;
 #[cfg(feature = "postgres")]
 pub(crate) mod schema;
+pub(crate) mod set;
 pub(crate) mod watch;
 pub(crate) mod who;
 pub(crate) mod why;

@@ -8,6 +8,7 @@ use leasehold::once::{Occurrence, OccurrenceState};
 use leasehold::{Coordinator, Error, ErrorKind};
 use leasehold_core::backend::{join_names, quoted, split_names};
 
+use crate::claimant::Claimant;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
@@ -17,16 +18,16 @@ use crate::output::{self, Format};
 
 /// Show who holds a lock and who is waiting for it
 ///
-/// Prints the queue, with the host, process id, mode, token and purpose that each contender
-/// reports. WAIT+HOLD is the time since the contender joined the queue, so a holder may have spent
-/// most of it waiting. The exit status is 1 if there is no holder.
+/// Prints the queue, with the host, process id, mode, token, entry id, value and purpose of
+/// each contender. WAIT+HOLD is the time since the contender joined the queue, so a holder may have
+/// spent most of it waiting. The exit status is 1 if there is no holder.
 ///
 /// A name has a separate queue for each recipe (lock, read/write lock, semaphore and so on), and
 /// empty queues are omitted. For a redis-py key, only the holder's token and the expiry are
 /// available.
 ///
 /// For a partition's group, the output also includes each member's state and how many items it has
-/// claimed.
+/// claimed. For an item, GROUP/ITEM, it names a member that claims the item without holding it.
 ///
 /// For a leasehold once job, the output includes the queue of each running occurrence and the last
 /// 5 records. Use NAME/OCCURRENCE to select a single occurrence.
@@ -77,6 +78,11 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         runs.extend(listed.into_iter().map(|run| (run.name, run.contenders)));
     }
 
+    let mut claimant = match arguments.lock_target.name() {
+        Some(name) => Claimant::find(coordinator, name, arguments.recipe).await,
+        None => None,
+    };
+
     let mut is_empty = true;
     let mut is_held = false;
     for (kind, name) in &queues {
@@ -90,6 +96,10 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
 
         is_empty = false;
         is_held |= contenders.iter().any(ContenderInfo::holds);
+        if *kind == RecipeArg::Partition {
+            claimant
+                .take_if(|claimant| contenders.iter().any(|holder| holder.holds() && claimant.owns(holder)));
+        }
 
         if arguments.format.json {
             output::json(&contender::queue_json(*kind, name, &contenders))?;
@@ -101,6 +111,10 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
 
     if is_empty && !arguments.format.json {
         output::line(&format!("{} has no holder or waiter", quoted(name)))?;
+    }
+
+    if let Some(claimant) = claimant {
+        claimant.print(arguments.format)?;
     }
 
     for (job, records) in jobs.into_iter().filter(|(_, records)| !records.is_empty()) {

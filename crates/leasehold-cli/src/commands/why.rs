@@ -7,6 +7,7 @@ use leasehold::backend::Mode;
 use leasehold_core::backend::{join_names, quoted};
 use serde_json::{Value, json};
 
+use crate::claimant::Claimant;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, contender_json, describe};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
@@ -42,9 +43,14 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
 async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = coordinator.admin();
+    let mut claimant = Claimant::find(coordinator, &arguments.name, arguments.recipe).await;
     let mut is_held = false;
     for kind in RecipeArg::or_all(arguments.recipe) {
         let chain = admin.why(kind.recipe(), &arguments.name).await?;
+        if kind == RecipeArg::Partition {
+            claimant.take_if(|claimant| chain.links.first().is_some_and(|link| claimant.owns(&link.holder)));
+        }
+
         let mut chains = vec![(arguments.name.clone(), chain)];
         if kind == RecipeArg::Once {
             let running = admin.why_each(kind.recipe(), &join_names(&arguments.name, "")).await?;
@@ -59,14 +65,14 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
         }
     }
 
-    if is_held {
-        return Ok(Exit::SUCCESS);
-    }
-
-    if !arguments.format.json {
+    if !is_held && !arguments.format.json {
         output::line(&format!("{} has no holder", quoted(&arguments.name)))?;
     }
-    Ok(Exit::Status(NO_HOLDER))
+    if let Some(claimant) = claimant {
+        claimant.print(arguments.format)?;
+    }
+
+    if is_held { Ok(Exit::SUCCESS) } else { Ok(Exit::Status(NO_HOLDER)) }
 }
 
 fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Result<(), CliError> {

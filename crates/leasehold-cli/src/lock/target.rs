@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use leasehold::admin::{Admin, ContenderInfo, QueueInfo, Recipe};
+use leasehold::admin::{Admin, ContenderInfo, EntryId, QueueInfo, Recipe};
 use leasehold::interop::ClientLayout;
 use leasehold::{Coordinator, Election, Error, ErrorKind, Mutex, RwLock, Semaphore};
 use leasehold_core::backend::{join_names, quoted};
 use tokio::time::sleep;
 
 use crate::contender::RecipeArg;
-use crate::exit::CliError;
+use crate::exit::{CliError, NO_HOLDER};
 use crate::lock::request::LockRequest;
 
 /// The values of `--layout`.
@@ -61,6 +61,15 @@ pub(crate) struct HeldLock {
     /// For a `Once` job, the name includes the occurrence.
     pub(crate) name: String,
     pub(crate) holders: Vec<ContenderInfo>,
+}
+
+impl HeldLock {
+    /// Returns `true` if one of the holders is a member of a partition.
+    pub(crate) fn has_partition_member(&self) -> bool {
+        let has_claims =
+            |holder: &ContenderInfo| holder.details.as_ref().is_some_and(|details| details.claims.is_some());
+        self.holders.iter().any(has_claims)
+    }
 }
 
 fn layout_parser() -> impl TypedValueParser<Value = Layout> {
@@ -219,17 +228,9 @@ impl LockTarget {
         chosen: Option<RecipeArg>,
     ) -> Result<Option<HeldLock>, CliError> {
         let target = self.name_or_path();
-        let mut queues = Vec::new();
-        for kind in self.recipes(chosen) {
-            let contenders = admin.contenders(kind.recipe(), target).await?;
-            queues.push((kind, target.to_owned(), contenders));
-        }
-        for run in self.runs(admin, chosen).await? {
-            queues.push((RecipeArg::Once, run.name, run.contenders?));
-        }
 
         let mut held = Vec::new();
-        for (kind, name, mut holders) in queues {
+        for (kind, name, mut holders) in self.queues(admin, chosen).await? {
             holders.retain(ContenderInfo::holds);
             if !holders.is_empty() {
                 held.push(HeldLock { kind, name, holders });
@@ -249,6 +250,47 @@ impl LockTarget {
             format!("{} is held as {}; choose one with --recipe", quoted(target), kinds.join(" and as "))
         };
         Err(CliError::usage(message))
+    }
+
+    /// Returns the lock among [`LockTarget::locks`] that has `entry`. That contender is given as
+    /// its only holder, even if it is waiting.
+    pub(crate) async fn lock_with_entry(
+        &self,
+        admin: &Admin,
+        chosen: Option<RecipeArg>,
+        entry: EntryId,
+    ) -> Result<Option<HeldLock>, Error> {
+        for (kind, name, mut holders) in self.queues(admin, chosen).await? {
+            holders.retain(|contender| contender.entry == entry);
+            if !holders.is_empty() {
+                return Ok(Some(HeldLock { kind, name, holders }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the error for an `--entry` that none of the target's locks has.
+    pub(crate) fn no_entry_error(&self, entry: EntryId) -> CliError {
+        let target = quoted(self.name_or_path());
+        CliError::new(NO_HOLDER, format!("{target} has no entry {entry}; leasehold who lists the entries"))
+    }
+
+    /// Reads the contenders of each of [`LockTarget::locks`].
+    async fn queues(
+        &self,
+        admin: &Admin,
+        chosen: Option<RecipeArg>,
+    ) -> Result<Vec<(RecipeArg, String, Vec<ContenderInfo>)>, Error> {
+        let target = self.name_or_path();
+        let mut queues = Vec::new();
+        for kind in self.recipes(chosen) {
+            let contenders = admin.contenders(kind.recipe(), target).await?;
+            queues.push((kind, target.to_owned(), contenders));
+        }
+        for run in self.runs(admin, chosen).await? {
+            queues.push((RecipeArg::Once, run.name, run.contenders?));
+        }
+        Ok(queues)
     }
 
     /// Returns the chosen recipe, or all recipes if none was chosen. With `--path`, all recipes

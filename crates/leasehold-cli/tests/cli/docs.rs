@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::fixture::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 19] = [
+const SUBCOMMANDS: [&str; 23] = [
     "run",
     "cron",
     "schedule",
@@ -19,6 +19,10 @@ const SUBCOMMANDS: [&str; 19] = [
     "leader",
     "ls",
     "get",
+    "set",
+    "delete",
+    "export",
+    "import",
     "who",
     "why",
     "ask",

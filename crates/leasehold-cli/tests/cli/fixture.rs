@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_fixtures::process::Worker;
 use serde_json::Value;
+use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,6 +28,18 @@ pub(crate) async fn output(url: &str, arguments: &[&str]) -> Output {
         Ok(output) => output.unwrap(),
         Err(_) => panic!("{arguments:?} did not exit"),
     }
+}
+
+/// Runs the CLI with `input` on its standard input, which the CLI needn't read to the end.
+pub(crate) async fn output_with_input(url: &str, arguments: &[&str], input: &[u8]) -> Output {
+    let mut command = command(url, arguments);
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut stdin = child.stdin.take().unwrap();
+    let writing = async move { drop(stdin.write_all(input).await) };
+
+    let ended = timeout(TEST_TIMEOUT, async { tokio::join!(writing, child.wait_with_output()).1 }).await;
+    ended.unwrap_or_else(|_| panic!("{arguments:?} did not exit")).unwrap()
 }
 
 pub(crate) async fn status(url: &str, arguments: &[&str]) -> Option<i32> {
@@ -103,4 +116,12 @@ pub(crate) async fn wait_until_queued(url: &str, name: &str, count: usize) {
         }
         assert!(Instant::now() < deadline, "the queue never has {count} entries: {queue}");
     }
+}
+
+/// Runs a statement on the database behind an SQLite URL, as another tool would.
+pub(crate) async fn edit_database(url: &str, statement: &str) {
+    let file = url.trim_start_matches("sqlite://").split('?').next().unwrap();
+    let edited = Command::new("sqlite3").args(["-cmd", ".timeout 30000", file, statement]).output().await;
+    let edited = edited.expect("sqlite3 (Debian package sqlite3)");
+    assert!(edited.status.success(), "{statement}: {edited:?}");
 }

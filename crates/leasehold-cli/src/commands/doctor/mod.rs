@@ -126,6 +126,13 @@ async fn run_checks(
     report_setup(&coordinator, servers, request_timeout, findings).await?;
     report_records(&coordinator, findings).await?;
 
+    if connection.parsed_url()?.is_read_only() {
+        let what = "the URL is read-only, so locks and notifications were not tested";
+        let remedy = "to test them, run leasehold doctor without read_only=true";
+        findings.report("lock", &Finding::new(Severity::Note, what, remedy))?;
+        return Ok(exit_for(findings));
+    }
+
     let smoke_test = SmokeTest::new(coordinator, request_timeout);
     match smoke_test.measure_lock_cycles().await {
         Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
@@ -141,8 +148,11 @@ async fn run_checks(
     }
     findings.report_ok("cleanup", "the test lock was removed")?;
 
-    let has_problem = findings.worst == Some(Severity::Problem);
-    if has_problem { Ok(Exit::Status(SOFTWARE)) } else { Ok(Exit::SUCCESS) }
+    Ok(exit_for(findings))
+}
+
+fn exit_for(findings: &Findings) -> Exit {
+    if findings.worst == Some(Severity::Problem) { Exit::Status(SOFTWARE) } else { Exit::SUCCESS }
 }
 
 fn report_failure(failure: Failure, findings: &mut Findings) -> CliResult {

@@ -1,0 +1,122 @@
+//! `ask` and `force-release` for a single holder or member.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::Coordinator;
+use leasehold::admin::Recipe;
+use leasehold_fixtures::until;
+use tokio::sync::oneshot;
+
+use crate::cron::database;
+use crate::fixture::{check, json_output, spawn_holder, wait_for_exit_code};
+
+const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
+
+const UNKNOWN_ENTRY: &str = "00000000000000010000000000000001";
+
+/// Returns the ids in the queue of `name`.
+async fn entries(url: &str, name: &str) -> Vec<String> {
+    let who = json_output(url, &["who", name, "--json"]).await;
+    who["queue"].as_array().unwrap().iter().map(|entry| entry["entry"].as_str().unwrap().to_owned()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_selects_one_of_several_holders() {
+    let (_directory, url) = &database();
+    let mut readers = Vec::new();
+    for _ in 0..4 {
+        readers.push(spawn_holder(url, "a", &["--shared", "--ttl", "10m"]).await.0);
+    }
+    let ids = entries(url, "a").await;
+    assert!(check(url, "who a", 0).await.contains(&ids[0]));
+
+    check(url, &format!("ask a --entry {}", ids[0]), 0).await;
+    wait_for_exit_code(&mut readers[0]).await;
+    check(url, &format!("force-release a --entry {} --yes --grace 0s", ids[1]), 0).await;
+    wait_for_exit_code(&mut readers[1]).await;
+
+    assert_eq!(entries(url, "a").await, ids[2..]);
+    check(url, &format!("ask a --entry {UNKNOWN_ENTRY}"), 1).await;
+    check(url, &format!("force-release a --entry {UNKNOWN_ENTRY} --yes"), 1).await;
+    check(url, "ask a --entry 7", 64).await;
+    let printed = check(url, "force-release a --yes", 0).await;
+    assert!(printed.contains("2 holders will be evicted"), "{printed}");
+}
+
+/// Runs a member of the partition until `stop` completes.
+async fn run_member(coordinator: &Coordinator, value: &'static str, stop: impl Future<Output = ()>) {
+    let partition = coordinator.group("store").partition(ITEMS).unwrap();
+    let partition = partition.value(value).settling_time(Duration::ZERO);
+    partition.run(stop, async |item| item.unless_stopped(pending()).await?).await.unwrap();
+}
+
+/// Returns the names of the items that a coordinator with this purpose holds.
+async fn items_of(coordinator: &Coordinator, purpose: &str) -> BTreeSet<String> {
+    let mut queues = coordinator.admin().queues(Recipe::Partition, "store/").await.unwrap();
+    queues.retain(|queue| {
+        let holder = queue.contenders.iter().flatten().find(|contender| contender.holds());
+        holder
+            .and_then(|holder| holder.details.as_ref())
+            .is_some_and(|details| details.holder.purpose == purpose)
+    });
+    queues.into_iter().map(|queue| queue.name).collect()
+}
+
+async fn connect(url: &str, purpose: &str) -> Coordinator {
+    let holder = leasehold::config::HolderInfo::this_process().with_purpose(purpose);
+    leasehold::builder(url).unwrap().holder(holder).ttl(Duration::from_mins(10)).connect().await.unwrap()
+}
+
+/// Starts a member on a runtime of its own. The first channel blocks that runtime, until the second
+/// is dropped.
+async fn start_blockable_member(url: &str) -> (oneshot::Sender<oneshot::Sender<()>>, mpsc::Sender<()>) {
+    let coordinator = connect(url, "stuck").await;
+    let (block, blocking) = oneshot::channel::<oneshot::Sender<()>>();
+    let (unblock, unblocked) = mpsc::channel();
+
+    thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(run_member(&coordinator, "10.0.0.1:80", async {
+            blocking.await.unwrap().send(()).unwrap();
+            let _ = unblocked.recv();
+        }));
+    });
+    (block, unblock)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn evicting_a_blocked_member_frees_its_items() {
+    let (_directory, url) = &database();
+    let healthy = connect(url, "healthy").await;
+    let (block, _unblock) = start_blockable_member(url).await;
+    until(async || items_of(&healthy, "stuck").await.len() == ITEMS.len()).await;
+    let stuck_entry = &entries(url, "store").await[0];
+
+    let operate = async {
+        until(async || items_of(&healthy, "healthy").await.len() == 2).await;
+        let (confirm, confirmed) = oneshot::channel();
+        block.send(confirm).unwrap();
+        confirmed.await.unwrap();
+        let item = items_of(&healthy, "stuck").await.pop_first().unwrap();
+        assert!(check(url, "who store", 0).await.contains("10.0.0.1:80"));
+        assert!(check(url, "ask store", 64).await.contains("would move no items"));
+
+        // Freeing the item isn't enough, so each command names its claimant.
+        let advice = format!("force-release --entry {stuck_entry} store");
+        for (line, status) in [("force-release --yes --grace 0s", 0), ("who", 1), ("why", 1)] {
+            let printed = check(url, &format!("{line} {item}"), status).await;
+            assert!(printed.contains(&advice), "{line}: {printed}");
+        }
+
+        let printed = check(url, &format!("{advice} --yes"), 0).await;
+        assert!(printed.contains("may still be working"), "{printed}");
+        until(async || items_of(&healthy, "healthy").await.len() == ITEMS.len()).await;
+        assert!(!check(url, &format!("who {item}"), 0).await.contains("still claims"));
+        check(url, &format!("{advice} --yes"), 1).await;
+    };
+    run_member(&healthy, "10.0.0.2:80", operate).await;
+}
