@@ -70,7 +70,7 @@ async fn messages_keep_combining_marks_and_joiners() {
         let mut messages = vec![busy.to_string()];
         for arguments in [
             &["run", name, "--no-wait", "--", "true"][..],
-            &["run", name, "--shared", "--", "true"],
+            &["run", name, "--shared", "--no-wait", "--", "true"],
             &["who", name],
             &["why", name],
             &["get", name],
