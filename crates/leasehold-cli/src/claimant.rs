@@ -4,14 +4,13 @@
 //! its item idle.
 
 use leasehold::Coordinator;
-use leasehold::admin::ContenderInfo;
+use leasehold::admin::Recipe;
 use leasehold::group::Member;
 use leasehold_core::backend::{quoted, split_names};
 use serde_json::{Value, json};
 
 use crate::contender::RecipeArg;
-use crate::exit::CliError;
-use crate::output::{self, Format, shell_word};
+use crate::output::shell_word;
 
 /// The member with the winning claim on an item.
 pub(crate) struct Claimant {
@@ -19,10 +18,13 @@ pub(crate) struct Claimant {
     name: String,
     group: String,
     member: Member,
+    /// `true` if the member also holds the lock.
+    pub(crate) is_holder: bool,
 }
 
 impl Claimant {
     /// Returns the claimant if `name` is that of a claimed item, unless another recipe was chosen.
+    /// A claimant that is waiting for the lock is omitted, because it does so in every handover.
     ///
     /// This only adds to a command's output, and most names aren't items, so errors are ignored.
     pub(crate) async fn find(
@@ -37,20 +39,12 @@ impl Claimant {
         let (group, item) = split_names(name)?;
         let assignment = coordinator.group(&group).assignment().await.ok()?;
         let member = assignment.member_for(item)?.clone();
-        Some(Self { name: name.to_owned(), group, member })
-    }
+        let membership = member.id().to_string().parse().ok()?;
 
-    /// Returns `true` if the claimant's session has the contender's entry.
-    pub(crate) fn owns(&self, contender: &ContenderInfo) -> bool {
-        self.member.id().to_string().parse().is_ok_and(|entry| contender.entry.shares_session_with(entry))
-    }
-
-    /// Prints the claimant as a line or as a document of its own.
-    pub(crate) fn print(&self, format: Format) -> Result<(), CliError> {
-        if format.json {
-            output::json(&json!({ "recipe": "partition", "name": self.name, "claimed_by": self.json() }))
-        } else {
-            output::line(&self.text())
+        let queue = coordinator.admin().contenders(Recipe::Partition, name).await.ok()?;
+        match queue.iter().find(|contender| contender.entry.shares_session_with(membership)) {
+            Some(own) if !own.holds() => None,
+            own => Some(Self { name: name.to_owned(), group, member, is_holder: own.is_some() }),
         }
     }
 
@@ -67,9 +61,13 @@ impl Claimant {
             shell_word(&self.group)
         )
     }
+}
 
-    pub(crate) fn json(&self) -> Value {
-        let holder = self.member.holder();
-        json!({ "group": self.group, "entry": self.member.id().to_string(), "host": holder.host, "pid": holder.pid })
+/// Adds the claimant, if there is one, to a JSON object about its item.
+pub(crate) fn with_claimant(mut document: Value, claimant: Option<&Claimant>) -> Value {
+    if let Some(Claimant { group, member, .. }) = claimant {
+        let holder = member.holder();
+        document["claimed_by"] = json!({ "group": group, "entry": member.id().to_string(), "host": holder.host, "pid": holder.pid });
     }
+    document
 }

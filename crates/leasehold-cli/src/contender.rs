@@ -142,7 +142,7 @@ fn purpose_cell(contender: &ContenderInfo) -> String {
     text
 }
 
-fn claims(contender: &ContenderInfo) -> Option<ClaimsInfo> {
+pub(crate) fn claims(contender: &ContenderInfo) -> Option<ClaimsInfo> {
     contender.details.as_ref()?.claims
 }
 

@@ -4,17 +4,18 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::try_join_all;
 use leasehold::Coordinator;
 use leasehold::admin::{Admin, ContenderInfo, EntryId, Released};
 use leasehold::config::{HolderInfo, parse_duration};
 use leasehold_core::backend::quoted;
 use serde_json::json;
 
-use crate::claimant::Claimant;
+use crate::claimant::{Claimant, with_claimant};
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit};
-use crate::lock::target::LockTarget;
+use crate::lock::target::{HeldLock, LockTarget};
 use crate::member_eviction;
 use crate::output::{self, Format};
 
@@ -34,9 +35,10 @@ const COMMAND: &str = "force-release";
 /// For a leasehold once job, NAME selects the running occurrence. If several are running, specify
 /// NAME/OCCURRENCE.
 ///
-/// To evict one member of a partition, give the group's name and the member's --entry. This skips
-/// the grace period and also frees the member's items, so that the other members take them. A
-/// blocked task may still be working on such an item, and a healthy member rejoins at once.
+/// To evict one member of a partition, give the group's name and the member's --entry. Without
+/// --entry, every member is evicted. Both skip the grace period and also free the items, so that
+/// healthy members take them. A blocked task may still be working on such an item, and a healthy
+/// member rejoins at once.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -83,60 +85,74 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = arguments.lock_target.admin(coordinator).grace(arguments.grace);
     let name = arguments.lock_target.name_or_path();
-
-    let outcome = match arguments.lock_target.held_lock(&admin, arguments.recipe).await? {
-        Some(lock) => {
-            match lock.holders.len() {
-                1 => output::note("1 holder will be evicted"),
-                count => {
-                    output::note(&format!("{count} holders will be evicted; to choose one, pass --entry"))
-                }
-            }
-
-            let is_confirmed = confirm(&lock.holders, arguments)?;
-            if !is_confirmed {
-                return Ok(Exit::SUCCESS);
-            }
-            admin.force_release(lock.kind.recipe(), lock.name, requester_name(COMMAND)).await?
-        }
-        None => Released::WasFree,
+    let Some(lock) = arguments.lock_target.held_lock(&admin, arguments.recipe).await? else {
+        let claimant = find_claimant(coordinator, arguments).await;
+        return print_outcome(name, Released::WasFree, claimant, arguments.format);
     };
 
-    let claimant = match arguments.lock_target.name() {
-        Some(name) => Claimant::find(coordinator, name, arguments.recipe).await,
-        None => None,
-    };
-    print_outcome(name, outcome, claimant, arguments.format)
+    match lock.holders.len() {
+        1 => output::note("1 holder will be evicted"),
+        count => output::note(&format!("{count} holders will be evicted; to choose one, pass --entry")),
+    }
+    evict(coordinator, &admin, &lock, arguments).await
 }
 
 async fn release_entry(coordinator: &Coordinator, arguments: &Arguments, entry: EntryId) -> CliResult {
-    let admin = arguments.lock_target.admin(coordinator);
-    let name = arguments.lock_target.name_or_path();
-    let Some(lock) = arguments.lock_target.lock_with_entry(&admin, arguments.recipe, entry).await? else {
-        return resume_eviction(&admin, arguments, entry).await;
-    };
+    let admin = arguments.lock_target.admin(coordinator).grace(arguments.grace);
+    match arguments.lock_target.lock_with_entry(&admin, arguments.recipe, entry).await? {
+        Some(lock) => evict(coordinator, &admin, &lock, arguments).await,
+        None => resume_eviction(&admin, arguments, entry).await,
+    }
+}
 
+/// Evicts the lock's holders, or only the chosen entry, once the user has confirmed.
+async fn evict(
+    coordinator: &Coordinator,
+    admin: &Admin,
+    lock: &HeldLock,
+    arguments: &Arguments,
+) -> CliResult {
     let is_confirmed = confirm(&lock.holders, arguments)?;
     if !is_confirmed {
         return Ok(Exit::SUCCESS);
     }
-
-    // A partition's member ignores requests, so there is no point in waiting for it.
-    let is_member = lock.has_partition_member();
-    let admin = admin.grace(if is_member { Duration::ZERO } else { arguments.grace });
-    let requester = requester_name(COMMAND);
-    let outcome = admin.force_release_entry(lock.kind.recipe(), &lock.name, entry, &requester).await?;
-
-    if is_member {
-        let freed = member_eviction::free_items(&admin, name, entry, &requester).await?;
-        return print_eviction(name, freed, arguments.format);
+    if lock.has_partition_member() {
+        return evict_members(admin, lock, arguments.format).await;
     }
 
-    let claimant = match lock.kind {
-        RecipeArg::Partition => Claimant::find(coordinator, name, None).await,
-        _ => None,
+    // A claimant that waits now will be the holder afterwards, through no fault of its own.
+    let was_claimed =
+        lock.kind == RecipeArg::Partition && find_claimant(coordinator, arguments).await.is_some();
+
+    let requester = requester_name(COMMAND);
+    let outcome = match arguments.entry {
+        Some(entry) => admin.force_release_entry(lock.kind.recipe(), &lock.name, entry, requester).await?,
+        None => admin.force_release(lock.kind.recipe(), &lock.name, requester).await?,
     };
-    print_outcome(name, outcome, claimant, arguments.format)
+
+    let claimant = if was_claimed { find_claimant(coordinator, arguments).await } else { None };
+    print_outcome(arguments.lock_target.name_or_path(), outcome, claimant, arguments.format)
+}
+
+async fn find_claimant(coordinator: &Coordinator, arguments: &Arguments) -> Option<Claimant> {
+    Claimant::find(coordinator, arguments.lock_target.name()?, arguments.recipe).await
+}
+
+/// Removes the members from a partition's group, and then frees their items.
+async fn evict_members(admin: &Admin, group: &HeldLock, format: Format) -> CliResult {
+    let requester = &requester_name(COMMAND);
+    let without_grace = &admin.clone().grace(Duration::ZERO);
+
+    let removals = group.holders.iter().map(|member| {
+        // A partition's member ignores requests, but its group can also have ordinary members.
+        let admin = if contender::claims(member).is_some() { without_grace } else { admin };
+        admin.force_release_entry(group.kind.recipe(), &group.name, member.entry, requester)
+    });
+    try_join_all(removals).await?;
+
+    let members = group.holders.iter().map(|member| member.entry).collect();
+    let freed = member_eviction::free_items(admin, &group.name, members, requester).await?;
+    print_eviction(&group.name, group.holders.len(), freed, format)
 }
 
 /// Frees the items of a member that has already left its group. Fails if there is no such member.
@@ -148,12 +164,12 @@ async fn resume_eviction(admin: &Admin, arguments: &Arguments, entry: EntryId) -
     };
 
     // The items of a member that has rejoined belong to its new entry.
-    let has_rejoined = member_eviction::has_membership(admin, group, entry).await?;
-    if has_rejoined {
+    let absent = member_eviction::still_absent(admin, group, &[entry]).await?;
+    if absent.is_empty() {
         return Err(lock_target.no_entry_error(entry));
     }
 
-    let left = member_eviction::item_entries(admin, group, entry).await?;
+    let left = member_eviction::item_entries(admin, group, &absent).await?;
     let holders: Vec<_> = left.into_iter().map(|(_, contender)| contender).collect();
     if holders.is_empty() {
         return Err(lock_target.no_entry_error(entry));
@@ -164,8 +180,8 @@ async fn resume_eviction(admin: &Admin, arguments: &Arguments, entry: EntryId) -
         return Ok(Exit::SUCCESS);
     }
 
-    let freed = member_eviction::free_items(admin, group, entry, &requester_name(COMMAND)).await?;
-    print_eviction(group, freed, *format)
+    let freed = member_eviction::free_items(admin, group, absent, &requester_name(COMMAND)).await?;
+    print_eviction(group, 1, freed, *format)
 }
 
 /// Asks the user, unless `--yes` was given.
@@ -181,13 +197,17 @@ fn confirm(holders: &[ContenderInfo], arguments: &Arguments) -> Result<bool, Cli
     Ok(is_confirmed)
 }
 
-fn print_eviction(group: &str, freed: usize, format: Format) -> CliResult {
+fn print_eviction(group: &str, members: usize, freed: usize, format: Format) -> CliResult {
     if format.json {
         output::json(&json!({ "name": group, "released": "by-force", "items": freed }))?;
     } else {
+        let evicted = match members {
+            1 => "the member was evicted, and its",
+            _ => "the members were evicted, and their",
+        };
         output::line(&format!(
-            "{}: the member was evicted, and its items were freed ({freed}); a blocked task may still be \
-             working, and a healthy member rejoins at once",
+            "{}: {evicted} items were freed ({freed}); a blocked task may still be working, and a healthy \
+             member rejoins at once",
             quoted(group)
         ))?;
     }
@@ -238,15 +258,11 @@ fn print_outcome(name: &str, outcome: Released, claimant: Option<Claimant>, form
     };
 
     if format.json {
-        let mut document = json!({ "name": name, "released": word });
-        if let Some(claimant) = claimant {
-            document["claimed_by"] = claimant.json();
-        }
-        output::json(&document)?;
+        output::json(&with_claimant(json!({ "name": name, "released": word }), claimant.as_ref()))?;
     } else {
         output::line(&format!("{}: {text}", quoted(name)))?;
         if let Some(claimant) = claimant {
-            claimant.print(format)?;
+            output::line(&claimant.text())?;
         }
     }
     Ok(Exit::SUCCESS)

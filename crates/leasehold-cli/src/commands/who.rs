@@ -8,7 +8,7 @@ use leasehold::once::{Occurrence, OccurrenceState};
 use leasehold::{Coordinator, Error, ErrorKind};
 use leasehold_core::backend::{join_names, quoted, split_names};
 
-use crate::claimant::Claimant;
+use crate::claimant::{Claimant, with_claimant};
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
@@ -27,7 +27,7 @@ use crate::output::{self, Format};
 /// available.
 ///
 /// For a partition's group, the output also includes each member's state and how many items it has
-/// claimed. For an item, GROUP/ITEM, it names a member that claims the item without holding it.
+/// claimed. For an item, GROUP/ITEM, it names a member that claims the item but isn't in its queue.
 ///
 /// For a leasehold once job, the output includes the queue of each running occurrence and the last
 /// 5 records. Use NAME/OCCURRENCE to select a single occurrence.
@@ -78,10 +78,11 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         runs.extend(listed.into_iter().map(|run| (run.name, run.contenders)));
     }
 
-    let mut claimant = match arguments.lock_target.name() {
+    let claimant = match arguments.lock_target.name() {
         Some(name) => Claimant::find(coordinator, name, arguments.recipe).await,
         None => None,
     };
+    let claimant = claimant.filter(|claimant| !claimant.is_holder);
 
     let mut is_empty = true;
     let mut is_held = false;
@@ -90,20 +91,14 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
             Some(contenders) => contenders?,
             None => admin.contenders(kind.recipe(), name).await?,
         };
-        if contenders.is_empty() {
-            continue;
-        }
-
-        is_empty = false;
+        is_empty &= contenders.is_empty();
         is_held |= contenders.iter().any(ContenderInfo::holds);
-        if *kind == RecipeArg::Partition {
-            claimant
-                .take_if(|claimant| contenders.iter().any(|holder| holder.holds() && claimant.owns(holder)));
-        }
+        let claimant = claimant.as_ref().filter(|_| *kind == RecipeArg::Partition);
 
-        if arguments.format.json {
-            output::json(&contender::queue_json(*kind, name, &contenders))?;
-        } else {
+        if arguments.format.json && (!contenders.is_empty() || claimant.is_some()) {
+            let document = contender::queue_json(*kind, name, &contenders);
+            output::json(&with_claimant(document, claimant))?;
+        } else if !contenders.is_empty() {
             output::line(&format!("{} {}", kind.cli_name(), quoted(name)))?;
             output::write(&contender::table(&contenders))?;
         }
@@ -113,8 +108,10 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         output::line(&format!("{} has no holder or waiter", quoted(name)))?;
     }
 
-    if let Some(claimant) = claimant {
-        claimant.print(arguments.format)?;
+    if let Some(claimant) = claimant
+        && !arguments.format.json
+    {
+        output::line(&claimant.text())?;
     }
 
     for (job, records) in jobs.into_iter().filter(|(_, records)| !records.is_empty()) {

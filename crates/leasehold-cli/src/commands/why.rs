@@ -7,7 +7,7 @@ use leasehold::backend::Mode;
 use leasehold_core::backend::{join_names, quoted};
 use serde_json::{Value, json};
 
-use crate::claimant::Claimant;
+use crate::claimant::{Claimant, with_claimant};
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, contender_json, describe};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
@@ -21,8 +21,9 @@ use crate::output::{self, Format, shell_word};
 /// would break it.
 ///
 /// This does not modify anything, but it reads every lock in the URL's namespace if NAME is held.
-/// Campaigning in an election does not count as waiting. The exit status is 1 if there is no
-/// holder.
+/// Campaigning in an election does not count as waiting. A leasehold run that waits for another
+/// kind of lock with the same name isn't seen either, because it has no queue entry. The exit
+/// status is 1 if there is no holder.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the lock. For a leasehold once job, you can also use NAME/OCCURRENCE
@@ -43,13 +44,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
 async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = coordinator.admin();
-    let mut claimant = Claimant::find(coordinator, &arguments.name, arguments.recipe).await;
+    let claimant = Claimant::find(coordinator, &arguments.name, arguments.recipe).await;
+    let claimant = claimant.filter(|claimant| !claimant.is_holder);
+
     let mut is_held = false;
     for kind in RecipeArg::or_all(arguments.recipe) {
         let chain = admin.why(kind.recipe(), &arguments.name).await?;
-        if kind == RecipeArg::Partition {
-            claimant.take_if(|claimant| chain.links.first().is_some_and(|link| claimant.owns(&link.holder)));
-        }
+        let claimant = claimant.as_ref().filter(|_| kind == RecipeArg::Partition);
 
         let mut chains = vec![(arguments.name.clone(), chain)];
         if kind == RecipeArg::Once {
@@ -58,9 +59,13 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
         }
 
         for (name, chain) in chains {
-            if !chain.links.is_empty() {
-                is_held = true;
-                print(kind, &name, &chain, arguments.format)?;
+            let has_holder = !chain.links.is_empty();
+            is_held |= has_holder;
+
+            if arguments.format.json && (has_holder || claimant.is_some()) {
+                output::json(&with_claimant(chain_json(kind, &name, &chain), claimant))?;
+            } else if has_holder {
+                print(&chain)?;
             }
         }
     }
@@ -68,30 +73,35 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
     if !is_held && !arguments.format.json {
         output::line(&format!("{} has no holder", quoted(&arguments.name)))?;
     }
-    if let Some(claimant) = claimant {
-        claimant.print(arguments.format)?;
+    if let Some(claimant) = claimant
+        && !arguments.format.json
+    {
+        output::line(&claimant.text())?;
     }
 
     if is_held { Ok(Exit::SUCCESS) } else { Ok(Exit::Status(NO_HOLDER)) }
 }
 
-fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Result<(), CliError> {
-    // A forced release takes a shared lock from uninvolved holders too.
-    let victim = chain.deadlock.iter().min_by_key(|link| link.holder.mode != Mode::Exclusive);
-    let remedy = victim.map(release_command);
-
-    if !format.json {
-        for link in &chain.links {
-            output::line(&draw_link(link))?;
-        }
-        return output::write(&verdict(chain, remedy));
+fn print(chain: &WaitChain) -> Result<(), CliError> {
+    for link in &chain.links {
+        output::line(&draw_link(link))?;
     }
+    output::write(&verdict(chain))
+}
 
+fn chain_json(kind: RecipeArg, name: &str, chain: &WaitChain) -> Value {
     let links: Value = chain.links.iter().map(link_json).collect();
     let deadlock: Value = chain.deadlock.iter().map(link_json).collect();
-    output::json(&json!({
-        "recipe": kind.cli_name(), "name": name, "chain": links, "deadlock": deadlock, "remedy": remedy,
-    }))
+    json!({
+        "recipe": kind.cli_name(), "name": name, "chain": links, "deadlock": deadlock, "remedy": remedy(chain),
+    })
+}
+
+/// Returns the command that breaks the chain's deadlock, if it has one.
+fn remedy(chain: &WaitChain) -> Option<String> {
+    // A forced release takes a shared lock from uninvolved holders too.
+    let victim = chain.deadlock.iter().min_by_key(|link| link.holder.mode != Mode::Exclusive);
+    victim.map(release_command)
 }
 
 fn draw_link(link: &WaitLink) -> String {
@@ -109,8 +119,8 @@ fn draw_link(link: &WaitLink) -> String {
     }
 }
 
-fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
-    let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy) else {
+fn verdict(chain: &WaitChain) -> String {
+    let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy(chain)) else {
         let hint = if chain.links.iter().any(is_own_wait) {
             "a process is waiting for its own lock: either its tasks are taking turns, or one task \
              has locked twice"

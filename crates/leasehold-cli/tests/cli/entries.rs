@@ -9,10 +9,11 @@ use std::time::Duration;
 use leasehold::Coordinator;
 use leasehold::admin::Recipe;
 use leasehold_fixtures::until;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::cron::database;
-use crate::fixture::{check, json_output, spawn_holder, wait_for_exit_code};
+use crate::fixture::{check, json_output, output, spawn_holder, wait_for_exit_code};
 
 const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -88,6 +89,34 @@ async fn start_blockable_member(url: &str) -> (oneshot::Sender<oneshot::Sender<(
     (block, unblock)
 }
 
+async fn block_runtime(block: oneshot::Sender<oneshot::Sender<()>>) {
+    let (confirm, confirmed) = oneshot::channel();
+    block.send(confirm).unwrap();
+    confirmed.await.unwrap();
+}
+
+/// Returns the names of the items that have a waiter.
+async fn moving_items(coordinator: &Coordinator) -> Vec<String> {
+    let mut queues = coordinator.admin().queues(Recipe::Partition, "store/").await.unwrap();
+    queues.retain(|queue| queue.contenders.iter().flatten().any(|contender| !contender.holds()));
+    queues.into_iter().map(|queue| queue.name).collect()
+}
+
+/// Starts a member that holds every item and never gives one up, and a blocked member that waits
+/// for two of them. The latter stays blocked until the channel is dropped.
+async fn start_stalled_handover(url: &str) -> (Coordinator, mpsc::Sender<()>) {
+    let slow = connect(url, "slow").await;
+    let partition = slow.group("store").partition(ITEMS).unwrap().grace(Duration::from_hours(1));
+    let partition = partition.settling_time(Duration::ZERO);
+    tokio::spawn(async move { partition.run(pending::<()>(), async |_| pending().await).await });
+    until(async || items_of(&slow, "slow").await.len() == ITEMS.len()).await;
+
+    let (block, unblock) = start_blockable_member(url).await;
+    until(async || moving_items(&slow).await.len() == 2).await;
+    block_runtime(block).await;
+    (slow, unblock)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn evicting_a_blocked_member_frees_its_items() {
     let (_directory, url) = &database();
@@ -98,9 +127,7 @@ async fn evicting_a_blocked_member_frees_its_items() {
 
     let operate = async {
         until(async || items_of(&healthy, "healthy").await.len() == 2).await;
-        let (confirm, confirmed) = oneshot::channel();
-        block.send(confirm).unwrap();
-        confirmed.await.unwrap();
+        block_runtime(block).await;
         let item = items_of(&healthy, "stuck").await.pop_first().unwrap();
         assert!(check(url, "who store", 0).await.contains("10.0.0.1:80"));
         assert!(check(url, "ask store", 64).await.contains("would move no items"));
@@ -112,6 +139,13 @@ async fn evicting_a_blocked_member_frees_its_items() {
             assert!(printed.contains(&advice), "{line}: {printed}");
         }
 
+        for (command, list) in [("who", "queue"), ("why", "chain")] {
+            let printed = output(url, &[command, &item, "--json"]).await;
+            let document: Value = serde_json::from_slice(&printed.stdout).unwrap();
+            assert_eq!(document[list], json!([]), "{document}");
+            assert_eq!(document["claimed_by"]["entry"], *stuck_entry, "{document}");
+        }
+
         let printed = check(url, &format!("{advice} --yes"), 0).await;
         assert!(printed.contains("may still be working"), "{printed}");
         until(async || items_of(&healthy, "healthy").await.len() == ITEMS.len()).await;
@@ -119,4 +153,31 @@ async fn evicting_a_blocked_member_frees_its_items() {
         check(url, &format!("{advice} --yes"), 1).await;
     };
     run_member(&healthy, "10.0.0.2:80", operate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claimant_that_waits_for_its_item_is_not_blamed() {
+    let (_directory, url) = &database();
+    let (slow, _unblock) = start_stalled_handover(url).await;
+    let item = &moving_items(&slow).await[0];
+
+    for line in ["who", "why", "force-release --yes --grace 0s"] {
+        let printed = check(url, &format!("{line} {item}"), 0).await;
+
+        assert!(!printed.contains("still claims"), "{line}: {printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn evicting_a_whole_group_frees_the_items_of_a_blocked_member() {
+    let (_directory, url) = &database();
+    let observer = connect(url, "observer").await;
+    let (block, _unblock) = start_blockable_member(url).await;
+    until(async || items_of(&observer, "stuck").await.len() == ITEMS.len()).await;
+    block_runtime(block).await;
+
+    let printed = check(url, "force-release store --yes", 0).await;
+
+    assert!(printed.contains("items were freed (4)"), "{printed}");
+    assert_eq!(items_of(&observer, "stuck").await, BTreeSet::new());
 }
