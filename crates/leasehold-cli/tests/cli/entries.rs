@@ -181,3 +181,15 @@ async fn evicting_a_whole_group_frees_the_items_of_a_blocked_member() {
     assert!(printed.contains("items were freed (4)"), "{printed}");
     assert_eq!(items_of(&observer, "stuck").await, BTreeSet::new());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_member_stops_waiting_for_items_once_it_has_lost_its_membership() {
+    let (_directory, url) = &database();
+    let (slow, _unblock) = start_stalled_handover(url).await;
+    let admin = slow.admin().grace(Duration::ZERO);
+    let stuck = admin.contenders(Recipe::Group, "store").await.unwrap()[1].entry;
+
+    admin.force_release_entry(Recipe::Group, "store", stuck, "test").await.unwrap();
+
+    until(async || moving_items(&slow).await.is_empty()).await;
+}

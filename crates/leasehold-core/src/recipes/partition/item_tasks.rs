@@ -12,6 +12,8 @@
 //! 4. **Dropping the set aborts all tasks.** Because each task owns its guard, a lock is only
 //!    released after the last poll of its work, even if that poll runs on another thread.
 //! 5. **Each task keeps a record of its [runs](super::runs)**, which the member copies.
+//! 6. **A task only acquires its item [while its membership lasts](super::while_member).** Losing
+//!    the membership revokes the task, so an item that is claimed after rejoining gets a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +26,12 @@ use super::item_list::lock_of;
 use super::owned_item::OwnedItem;
 use super::run_history::RunHistory;
 use super::task_set::TaskSet;
+use super::while_member::while_member;
 use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::run_until_stopped;
 use crate::contract::contenders::Mode;
 use crate::engine::acquisition::AcquireOptions;
+use crate::engine::held::Held;
 use crate::engine::hold_task::StopPolicy;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::rules::FifoRule;
@@ -39,6 +43,8 @@ pub(super) struct ItemTasks {
     /// The run's cancellation token and grace period.
     policy: StopPolicy,
     run_loop: RunLoop,
+    /// The latest membership, or `None` until the member has joined.
+    membership: Option<Held>,
     wanted: BTreeSet<Arc<str>>,
     /// The items that currently have a task.
     running: BTreeMap<Arc<str>, RunningItem>,
@@ -75,10 +81,16 @@ impl ItemTasks {
             group: group.clone(),
             policy,
             run_loop: Box::new(move |item_loop| Box::pin(item_loop.run(work.clone()))),
+            membership: None,
             wanted: BTreeSet::new(),
             running: BTreeMap::new(),
             tasks: TaskSet::new(group)?,
         })
+    }
+
+    /// Sets the membership that claims the items from now on.
+    pub(super) fn set_membership(&mut self, membership: Held) {
+        self.membership = Some(membership);
     }
 
     pub(super) fn wanted_count(&self) -> usize {
@@ -115,6 +127,7 @@ impl ItemTasks {
         let item_loop = (self.run_loop)(ItemLoop {
             item: item.clone(),
             lock: lock_of(&self.group, &item),
+            membership: self.membership.clone().expect("only a member claims items"),
             policy: StopPolicy::new(revoked.clone(), self.policy.grace),
             runs: runs.clone(),
         });
@@ -165,6 +178,7 @@ impl ItemTasks {
 struct ItemLoop {
     item: Arc<str>,
     lock: KeyHandle,
+    membership: Held,
     policy: StopPolicy,
     runs: Arc<Mutex<RunHistory>>,
 }
@@ -175,11 +189,14 @@ impl ItemLoop {
         F: FnOnce(OwnedItem) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
-        let Self { item, lock, policy, runs } = &self;
+        let Self { item, lock, membership, policy, runs } = &self;
 
         let acquire = || {
             let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
-            lock.acquire(AcquireOptions { stop_policy: Some(policy.clone()), ..options })
+            let options = AcquireOptions { stop_policy: Some(policy.clone()), ..options };
+            let owned_lock = lock.clone();
+            let acquisition = Box::pin(async move { owned_lock.acquire(options).await });
+            while_member(lock.coordinator().engine(), membership, acquisition)
         };
         let work = move |held| {
             runs.lock().record_start();

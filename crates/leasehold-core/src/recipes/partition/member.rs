@@ -6,6 +6,7 @@
 //! 1. The task owns the membership, the [item tasks](super::item_tasks) and the [health
 //!    state](super::health). All other state belongs to the current membership's [`Claimant`].
 //! 2. **Losing the membership** revokes all items. The member rejoins as a newcomer with no claims.
+//!    Even if this task is blocked, the driver [cancels](super::while_member) the acquisitions.
 //! 3. **A stop request** drops the claimant or the pending join. The task revokes all items and
 //!    leaves the group immediately, so that the other members can queue for them. It returns once
 //!    all work has finished.
@@ -56,6 +57,7 @@ impl Member {
             let options = AcquireOptions::persistent("run", &AlwaysGranted, MEMBER_MODE, self.value.clone());
             let options = AcquireOptions { claims: Some(claims.encode().into()), ..options };
             let membership = self.membership.insert(self.group.acquire(options).await?);
+            self.run.tasks.set_membership(membership.held().clone());
 
             let claimant = Claimant::new(&self.group, membership, claims, &mut self.run)?;
             tokio::select! {

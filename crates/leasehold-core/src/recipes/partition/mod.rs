@@ -33,6 +33,7 @@ mod publisher;
 mod report;
 mod run_history;
 mod task_set;
+mod while_member;
 
 use std::fmt;
 use std::pin::pin;
