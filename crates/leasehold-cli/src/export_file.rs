@@ -7,8 +7,8 @@
 //! {"kind":"end","count":2}
 //! ```
 //!
-//! A value is in Base64 if it isn't UTF-8. The core's `recipes/transfer/item.rs` defines the value
-//! of each kind.
+//! A value is in Base64 if it isn't UTF-8, or if its escaped text would be longer. The core's
+//! `recipes/transfer/item.rs` defines the value of each kind.
 
 use std::collections::HashSet;
 
@@ -60,9 +60,12 @@ pub(crate) fn header_line() -> String {
 pub(crate) fn item_line(item: &Item) -> String {
     let kind = cli_name(item.kind());
     let name = json_text(&json!(item.name()));
-    let value = match str::from_utf8(item.value()) {
-        Ok(text) => format!("\"value\":{}", json_text(&json!(text))),
-        Err(_) => format!("\"base64\":\"{}\"", BASE64_STANDARD.encode(item.value())),
+    let text = str::from_utf8(item.value()).map(|text| json_text(&json!(text)));
+    let base64 = format!("\"{}\"", BASE64_STANDARD.encode(item.value()));
+
+    let value = match text {
+        Ok(text) if text.len() <= base64.len() => format!("\"value\":{text}"),
+        Ok(_) | Err(_) => format!("\"base64\":{base64}"),
     };
     format!("{{\"kind\":\"{kind}\",\"name\":{name},{value}}}\n")
 }

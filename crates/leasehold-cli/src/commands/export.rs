@@ -3,7 +3,7 @@
 use clap::Args;
 use leasehold::admin::{Admin, Recipe, Stored};
 use leasehold::{Error, ErrorKind};
-use leasehold_core::backend::{join_names, quoted};
+use leasehold_core::backend::{join_names, quoted, split_names};
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit};
@@ -11,8 +11,8 @@ use crate::export_file;
 use crate::output;
 use crate::status_line::StatusLine;
 
-/// How many values to keep in memory at a time.
-const NAMES_PER_READ: usize = 1000;
+/// How many values to keep in memory at a time. Each can be a megabyte or more.
+const NAMES_PER_READ: usize = 128;
 
 /// Print a namespace's stored data, for leasehold import
 ///
@@ -32,6 +32,10 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let coordinator = connection.read_only()?.connect().await?;
+    if matches!(connection.parsed_url()?.take_flag("accept_eviction"), Ok(Some(true))) {
+        output::note("warning: if Redis has evicted its index of registers, the export omits existing data");
+    }
+
     let outcome = export(&coordinator.admin(), &arguments.prefix).await;
     close_session(&coordinator).await;
 
@@ -57,8 +61,10 @@ async fn export(admin: &Admin, prefix: &str) -> Result<usize, CliError> {
     // The names of a job's records and locks start with its escaped name.
     let escaped = join_names(prefix, "");
     let job_prefix = escaped.trim_suffix('/');
-    warn_if_running(admin, Recipe::Once, job_prefix).await?;
-    warn_if_running(admin, Recipe::Schedule, prefix).await?;
+    let jobs = running_jobs(admin, job_prefix).await;
+    warn_if_running("jobs", jobs, "they may run again")?;
+    let schedules = running_schedules(admin, prefix).await;
+    warn_if_running("schedules", schedules, "these runs will count as failed")?;
 
     let line = StatusLine::new();
     let mut export = Export::default();
@@ -119,7 +125,8 @@ impl Export {
     fn finish(mut self) -> Result<usize, CliError> {
         if let Some(status) = self.failure {
             let message = format!(
-                "the export is incomplete and can't be imported; repair or delete what is unreadable ({})",
+                "the export is incomplete and can't be imported; repair or remove what is unreadable ({}), \
+                 which for a barrier, latch or double barrier requires the service's own tools",
                 self.unreadable
             );
             return Err(CliError::new(status, message));
@@ -130,11 +137,24 @@ impl Export {
     }
 }
 
-/// Warns about jobs that may complete after their records have been read.
-async fn warn_if_running(admin: &Admin, recipe: Recipe, prefix: &str) -> Result<(), Error> {
-    let names = match admin.names(recipe, prefix).await {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            output::note(&format!("warning: cannot check for running jobs: {}", error.detail()));
+async fn running_jobs(admin: &Admin, job_prefix: &str) -> Result<Vec<String>, Error> {
+    let locks = admin.names(Recipe::Once, job_prefix).await?;
+    let mut jobs: Vec<_> = locks.iter().filter_map(|lock| split_names(lock)).map(|(job, _)| job).collect();
+    jobs.dedup();
+    Ok(jobs)
+}
+
+async fn running_schedules(admin: &Admin, prefix: &str) -> Result<Vec<String>, Error> {
+    let schedules = admin.schedules(prefix).await?;
+    let running = schedules.into_iter().filter(|schedule| schedule.running.is_some());
+    Ok(running.map(|schedule| schedule.name).collect())
+}
+
+/// Warns about runs whose outcome may be missing from the export.
+fn warn_if_running(what: &str, names: Result<Vec<String>, Error>, effect: &str) -> Result<(), Error> {
+    let names = match names {
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Corrupt) => {
+            output::note(&format!("warning: cannot check for running {what}: {}", error.detail()));
             return Ok(());
         }
         names => names?,
@@ -143,7 +163,7 @@ async fn warn_if_running(admin: &Admin, recipe: Recipe, prefix: &str) -> Result<
     if let Some(first) = names.first() {
         let others = if names.len() > 1 { format!(" and {} more", names.len() - 1) } else { String::new() };
         output::note(&format!(
-            "warning: jobs are running ({}{others}), so they may run again after an import; stop them first",
+            "warning: {what} are running ({}{others}), so {effect} after an import; stop them first",
             quoted(first)
         ));
     }

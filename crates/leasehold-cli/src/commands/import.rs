@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use leasehold::ErrorKind;
 use leasehold::admin::Admin;
 use leasehold_core::backend::quoted;
 use leasehold_core::transfer::{ImportPlan, ImportStep, Item};
@@ -28,8 +29,9 @@ const PROGRESS_STEP: usize = 100;
 ///
 /// Everything is checked first. Nothing is written if the file is damaged, truncated or larger than
 /// 1 GiB, if a value is too large for the service, if a name has different data, or if a job,
-/// schedule or double barrier that would change is in use. To complete an interrupted import,
-/// repeat it.
+/// schedule or double barrier that would change is in use. However, a server that is configured
+/// with a lower size limit only rejects a value when it is written. To complete an interrupted
+/// import, repeat it.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The file to import. Defaults to standard input
@@ -97,8 +99,9 @@ async fn import(admin: &Admin, items: &[Item], overwrite: bool) -> Result<usize,
     };
 
     if let Err(error) = admin.import(&steps, on_written).await {
+        let advice = if error.kind() == ErrorKind::TooLarge { "" } else { ", so repeat it" };
         let CliError { status, message } = CliError::from_write(error);
-        return Err(CliError::new(status, format!("{message}; the import is incomplete, so repeat it")));
+        return Err(CliError::new(status, format!("{message}; the import is incomplete{advice}")));
     }
     Ok(steps.len())
 }

@@ -6,7 +6,7 @@ use leasehold_fixtures::servers::{
     EtcdServer, KubernetesServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer,
 };
 
-use crate::cron::database;
+use crate::cron::{database, start_replica};
 use crate::fixture::{check, edit_database, output, output_with_input, spawn_cli, text};
 
 /// A file in version 1 of the format. Every release must import it, so never edit it.
@@ -220,11 +220,54 @@ async fn a_running_job_is_reported_by_an_export_and_stops_an_import() {
     let mut runner = spawn_cli(url, &["once", "db/migrate", "--", "sh", "-c", "echo in; sleep 600"]);
     runner.expect("in").await;
 
-    assert!(check(url, "export db/", 0).await.contains("warning: jobs are running"));
+    assert!(check(url, "export db/", 0).await.contains(r#"warning: jobs are running ("db/migrate")"#));
     let error = import(url, &["--overwrite"], SAMPLE, 75).await;
 
     assert!(error.contains("is in use"), "{error}");
     assert_eq!(export(url, "").await, file_of(&[]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_only_warns_about_a_schedule_during_a_run() {
+    let (_directory, url) = &database();
+    let mut replica = start_replica(url, 1, "--ttl 10m", "echo in; sleep 600").await;
+    assert!(!check(url, "export", 0).await.contains("warning"));
+
+    check(url, "schedule run-now job", 0).await;
+    replica.expect("in").await;
+
+    let printed = check(url, "export", 0).await;
+    assert!(printed.contains(r#"running ("job"), so these runs will count as failed"#), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_warns_if_redis_may_evict_keys() {
+    let redis = RedisServer::start(ServerOptions::default()).await;
+    let url = &format!("redis://{}/old?{PATIENCE}", redis.endpoint());
+
+    assert!(!check(url, "export", 0).await.contains("evicted"));
+    assert!(check(&format!("{url}&accept_eviction=true"), "export", 0).await.contains("evicted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_is_exported_in_base64_if_that_is_shorter() {
+    let (_directory, url) = &database();
+    let escaped = r#"{"kind":"register","name":"zeros","value":"\u0000\u0000\u0000"}"#;
+
+    import(url, &[], file_of(&[escaped]), 0).await;
+
+    assert_eq!(export(url, "").await, file_of(&[r#"{"kind":"register","name":"zeros","base64":"AAAA"}"#]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_that_exceeds_the_servers_own_limit_does_not_advise_repeating_it() {
+    let etcd = EtcdServer::start(ServerOptions::default().arg("--max-request-bytes=100000")).await;
+    let url = &format!("etcd://{}/new?{PATIENCE}", etcd.endpoint());
+    let large = format!(r#"{{"kind":"register","name":"large","value":"{}"}}"#, "x".repeat(200_000));
+
+    let error = import(url, &[], file_of(&[&large]), 65).await;
+
+    assert!(error.contains("is incomplete") && !error.contains("repeat"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
