@@ -10,9 +10,9 @@ use crate::output;
 
 /// Delete a register or counter
 ///
-/// Deletes the register even if its value is unreadable. The exit status is 1 if there is no such
-/// register. To delete a job's record or a schedule, use leasehold forget or leasehold schedule
-/// delete.
+/// Deletes the register even if its value is unreadable, except for a Redis key of the wrong type,
+/// which you must delete with redis-cli. The exit status is 1 if there is no such register. To
+/// delete a job's record or a schedule, use leasehold forget or leasehold schedule delete.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the register or counter
