@@ -79,6 +79,28 @@ async fn a_command_waits_for_another_kind_until_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_finds_another_kind_held_does_not_get_in_its_way() {
+    let (_directory, url) = &database();
+    let (_reader, _) = spawn_holder(url, "a", &["--shared"]).await;
+
+    let refused = async {
+        for options in ["--no-wait", "--wait 1s", "--permits=1/2 --wait 1s"] {
+            check(url, &format!("run a {options} -- true"), 75).await;
+        }
+    };
+    let reading = async {
+        loop {
+            check(url, "run a --shared --no-wait -- true", 0).await;
+        }
+    };
+
+    tokio::select! {
+        () = refused => {}
+        () = reading => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn commands_that_do_not_wait_never_overlap() {
     let (directory, url) = &database();
 
