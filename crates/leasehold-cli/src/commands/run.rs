@@ -22,7 +22,11 @@ use crate::supervise::{self, Limits, Signals};
 /// status. If the command exits normally, any daemons it started keep running.
 ///
 /// A name is a single lock: the command also waits while NAME is held as another kind (plain,
-/// read/write or with --permits), although different kinds aren't served in order.
+/// read/write or with --permits). Meanwhile, it has no place in any queue, so such commands aren't
+/// served in order, and `who` and `why` neither list them nor find deadlocks between kinds.
+///
+/// If a run is nested in a hold of NAME that another command shares, it exits with 75 rather than
+/// wait. It still runs if it is of the same kind and can be granted at once.
 ///
 /// SIGTERM and SIGINT are forwarded to all of the command's processes, even those in other process
 /// groups or sessions, and the lock is then held until the last one has exited. Other signals are
