@@ -6,10 +6,11 @@
 //! 2. While waiting for its local turn or for the key, the task exits if the caller cancels.
 //! 3. Once it has sent a request, the task always waits for the reply. The guard then either
 //!    reaches the caller or is dropped, which releases the key.
-//! 4. If the caller cancels meanwhile, the task counts as a withdrawal until it exits, so that its
-//!    key doesn't make the lock look busy to the client's next `try_lock`.
+//! 4. A caller that cancels begins a withdrawal before its `drop` returns, and the task owns it
+//!    until it exits. The client's next `try_lock` therefore waits for a key that the task may set,
+//!    however late the task notices the cancellation.
+//! 5. A task stops waiting for withdrawals when its caller cancels, so it never waits for its own.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,8 +77,8 @@ pub(super) enum AcquireOutcome {
 }
 
 pub(super) struct Acquisition {
-    pub(super) lock: SingleKeyLock,
-    pub(super) timeout: AcquireTimeout,
+    lock: SingleKeyLock,
+    timeout: AcquireTimeout,
 }
 
 /// Why polling stopped.
@@ -98,10 +99,43 @@ enum TryOutcome {
     Busy(Option<Duration>),
 }
 
+/// Hands a withdrawal to the task if the caller cancels.
+struct WithdrawOnDrop<'a> {
+    lock: &'a SingleKeyLock,
+    task: Option<oneshot::Sender<Withdrawal>>,
+}
+
+impl Drop for WithdrawOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(task) = self.task.take() {
+            let withdrawal = self.lock.client.withdrawals.begin(&self.lock.key);
+            // If the task has exited, this ends the withdrawal.
+            let _ = task.send(withdrawal);
+        }
+    }
+}
+
 impl Acquisition {
-    pub(super) async fn run(self, mut reply: oneshot::Sender<AcquireOutcome>) {
-        let mut abandoned = None;
-        let (answer, hold) = match self.poll_until_acquired(&mut reply, &mut abandoned).await {
+    /// Starts the task and waits for its answer. Returns `None` if the driver is gone.
+    pub(super) async fn start(lock: &SingleKeyLock, timeout: AcquireTimeout) -> Option<AcquireOutcome> {
+        let (reply, answer) = oneshot::channel();
+        let (task, withdrawal) = oneshot::channel();
+        let mut on_drop = WithdrawOnDrop { lock, task: Some(task) };
+        let acquisition = Self { lock: lock.clone(), timeout };
+        lock.client.driver.spawn(acquisition.run(reply, withdrawal));
+
+        let outcome = answer.await;
+        on_drop.task = None;
+        outcome.ok()
+    }
+
+    /// The channel keeps a cancelled caller's withdrawal alive until this function returns.
+    async fn run(
+        self,
+        mut reply: oneshot::Sender<AcquireOutcome>,
+        _withdrawal: oneshot::Receiver<Withdrawal>,
+    ) {
+        let (answer, hold) = match self.poll_until_acquired(&mut reply).await {
             PollOutcome::Acquired(owner, liveness) => {
                 let (guard, hold) = hold_task::begin(owner, liveness, self.lock);
                 (AcquireOutcome::Acquired(guard), Some(hold))
@@ -119,18 +153,16 @@ impl Acquisition {
         }
     }
 
-    /// Polls until the key is acquired, the timeout expires or the caller cancels. Sets
-    /// `abandoned` if the caller cancels while a request is in flight.
-    async fn poll_until_acquired(
-        &self,
-        reply: &mut oneshot::Sender<AcquireOutcome>,
-        abandoned: &mut Option<Withdrawal>,
-    ) -> PollOutcome {
+    /// Polls until the key is acquired, the timeout expires or the caller cancels.
+    async fn poll_until_acquired(&self, reply: &mut oneshot::Sender<AcquireOutcome>) -> PollOutcome {
         let _poll_guard = match self.timeout {
             AcquireTimeout::Immediate => {
                 let SingleKeyLock { client, key, .. } = &self.lock;
-                let released =
-                    timeout(client.connection.request_timeout(), client.withdrawals.wait(key)).await;
+                let released = tokio::select! {
+                    biased;
+                    () = reply.closed() => return PollOutcome::Cancelled,
+                    released = timeout(client.connection.request_timeout(), client.withdrawals.wait(key)) => released,
+                };
                 if released.is_err() {
                     let message = "the server has not confirmed the previous release of the key";
                     return PollOutcome::Failed(BackendError::new(BackendErrorKind::Unavailable, message));
@@ -149,17 +181,7 @@ impl Acquisition {
         let mut backoff = new_backoff();
         let mut was_busy = false;
         loop {
-            let mut attempt = pin!(self.try_acquire());
-            let outcome = tokio::select! {
-                biased;
-                outcome = &mut attempt => outcome,
-                () = reply.closed() => {
-                    *abandoned = Some(self.lock.client.withdrawals.begin(&self.lock.key));
-                    attempt.await
-                }
-            };
-
-            let (end_at_timeout, expiry) = match outcome {
+            let (end_at_timeout, expiry) = match self.try_acquire().await {
                 Ok(TryOutcome::Acquired(owner, liveness)) => return PollOutcome::Acquired(owner, liveness),
                 Ok(TryOutcome::Busy(expiry)) => (PollOutcome::Busy, expiry),
                 Err(error) if !error.is_transient() => return PollOutcome::Failed(error),

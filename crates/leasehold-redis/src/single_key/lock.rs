@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, LossReason, MAX_SESSION_TIME};
 use leasehold_core::{Error, ErrorKind, Lock};
-use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::sync::{Mutex, Notify};
 
 use super::acquisition::{AcquireOutcome, AcquireTimeout, Acquisition};
 use super::client::SingleKeyClient;
@@ -181,17 +181,13 @@ impl SingleKeyLock {
             return invalid("the poll interval must not be zero");
         }
 
-        let (reply, answer) = oneshot::channel();
-        let acquisition = Acquisition { lock: self.clone(), timeout };
-        self.client.driver.spawn(acquisition.run(reply));
-
-        match answer.await {
-            Ok(AcquireOutcome::Acquired(guard)) => Ok(guard),
-            Ok(AcquireOutcome::Busy) => {
+        match Acquisition::start(self, timeout).await {
+            Some(AcquireOutcome::Acquired(guard)) => Ok(guard),
+            Some(AcquireOutcome::Busy) => {
                 Err(self.add_context(Error::new(ErrorKind::Busy, operation, "the lock is busy")))
             }
-            Ok(AcquireOutcome::Failed(error)) => Err(self.backend_error(operation, error)),
-            Err(_) => Err(self.driver_gone_error(operation)),
+            Some(AcquireOutcome::Failed(error)) => Err(self.backend_error(operation, error)),
+            None => Err(self.driver_gone_error(operation)),
         }
     }
 

@@ -52,8 +52,9 @@ async fn a_cancelled_acquisition_does_not_make_the_next_try_lock_busy() {
     let (proxy, lock) = lock_behind_proxy(&server).await;
     proxy.delay(Duration::from_millis(100));
 
-    for _ in 0..3 {
-        drop(timeout(Duration::from_millis(20), lock.try_lock()).await);
+    // After the first round, the cancelled call is still waiting for the previous release.
+    for millis in [20, 20, 0, 300] {
+        drop(timeout(Duration::from_millis(millis), lock.try_lock()).await);
 
         assert!(!is_busy(lock.try_lock().await));
     }
