@@ -130,6 +130,10 @@ impl Listing {
         Self { contenders, names, created, foreign_node: None, disconnect_tracker: None }
     }
 
+    pub(crate) fn has_foreign_node(&self) -> bool {
+        self.foreign_node.is_some()
+    }
+
     /// Checks that all clients of the directory agree on the contenders.
     ///
     /// # Errors

@@ -1,17 +1,24 @@
-//! Checks that a path shared with another client is really free.
+//! Checks that a path shared with another client has no holder that a listing would miss.
 //!
-//! A queue without entries may still be held by a client that uses another library or recipe. We
-//! only report it as empty if no node at its path could be that client's: none that the layout
-//! calls [foreign](Child::Foreign), and no ephemeral node that it ignores.
+//! The holder may use another library or recipe. We only report a queue as empty if no node at its
+//! path could be that client's: none that the layout calls [foreign](Child::Foreign), and none that
+//! it ignores but that is ephemeral or has children, like the `leases` of Curator's semaphore.
+//! Likewise, the first entry may only be a waiter if a foreign ephemeral node is older.
 
-use leasehold_core::backend::{BackendError, BackendErrorKind, ForeignQueueLayout, KeyKind, quoted};
-use zookeeper_client::Error;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Entry, ForeignQueueLayout, KeyKind, quoted};
+use zookeeper_client::{Error, Stat};
 
 use crate::connection::Request;
+use crate::layout::listing::as_unsigned;
 use crate::layout::{Child, Directory, Layout, SUPPORTED_LAYOUTS};
 
 /// Fails with `Corrupt` if the directory has a node that may be a holder, but isn't an entry.
-pub(super) async fn check(request: &Request<'_>, directory: &Directory) -> Result<(), BackendError> {
+/// `first` is the queue's first entry.
+pub(super) async fn check(
+    request: &Request<'_>,
+    directory: &Directory,
+    first: Option<&Entry>,
+) -> Result<(), BackendError> {
     let Directory { path, layout } = directory;
     if *layout == Layout::Native {
         return Ok(());
@@ -23,25 +30,33 @@ pub(super) async fn check(request: &Request<'_>, directory: &Directory) -> Resul
         Err(error) => return Err(request.read_error(error)),
     };
 
-    let mut ignored = Vec::new();
+    let mut suspects = Vec::new();
     for child in children {
-        match layout.parse_name(&child) {
-            Child::Entry(_) => {}
-            Child::Ignored => ignored.push(child),
-            Child::Foreign => return Err(unrecognised(directory, &child)),
+        match (layout.parse_name(&child), first) {
+            (Child::Entry(_), _) | (Child::Ignored, Some(_)) => {}
+            (Child::Ignored, None) | (Child::Foreign, Some(_)) => suspects.push(child),
+            (Child::Foreign, None) => return Err(unrecognised(directory, &child)),
         }
     }
 
-    let paths: Vec<_> = ignored.iter().map(|child| format!("{path}/{child}")).collect();
+    let paths: Vec<_> = suspects.iter().map(|child| format!("{path}/{child}")).collect();
     let nodes = request.read_values(&paths).await?;
-    for (child, node) in ignored.iter().zip(nodes) {
+    for (child, node) in suspects.iter().zip(nodes) {
         match node {
-            Ok((_, stat)) if stat.ephemeral_owner == 0 => {}
+            Ok((_, stat)) if !may_hold(&stat, first) => {}
             Err(Error::NoNode) => {}
             Ok(_) | Err(_) => return Err(unrecognised(directory, child)),
         }
     }
     Ok(())
+}
+
+fn may_hold(node: &Stat, first: Option<&Entry>) -> bool {
+    let is_ephemeral = node.ephemeral_owner != 0;
+    match first {
+        Some(first) => is_ephemeral && as_unsigned(node.czxid) < first.order,
+        None => is_ephemeral || node.num_children > 0,
+    }
 }
 
 fn unrecognised(Directory { path, layout }: &Directory, child: &str) -> BackendError {

@@ -52,7 +52,7 @@ async fn a_foreign_node_is_named_in_the_error_and_no_entry_leaks() {
 
 /// The leases of kazoo's semaphore are ephemeral nodes that its other recipes ignore.
 #[tokio::test]
-async fn an_ignored_node_only_keeps_a_lock_from_being_called_free_if_it_is_ephemeral() {
+async fn an_ignored_leaf_only_keeps_a_lock_from_being_called_free_if_it_is_ephemeral() {
     const LEASE: &str = "0f8fad5bd9cb469fa16570867728950e";
     let endpoint = server().await.endpoint();
     let admin = coordinator(&endpoint).await.admin().layout(ClientLayout::Kazoo);
@@ -68,6 +68,45 @@ async fn an_ignored_node_only_keeps_a_lock_from_being_called_free_if_it_is_ephem
     for error in [listed, released] {
         assert_error(&error, ErrorKind::Corrupt, &path, LEASE);
     }
+}
+
+#[tokio::test]
+async fn a_held_curator_semaphore_is_not_called_free_in_the_kazoo_layout() {
+    let ours = coordinator(&server().await.endpoint()).await;
+    let admin = ours.admin().layout(ClientLayout::Kazoo);
+    let path = path();
+    let permit = ours.at(ClientLayout::Curator, &path).semaphore(2).unwrap().acquire().await.unwrap();
+
+    let error = admin.contenders(Recipe::Mutex, &path).await.unwrap_err();
+    assert_error(&error, ErrorKind::Corrupt, &path, "does not fit this recipe");
+
+    permit.release().await.unwrap();
+    until(async || admin.contenders(Recipe::Mutex, &path).await.is_ok_and(|found| found.is_empty())).await;
+}
+
+#[tokio::test]
+async fn an_entry_is_only_taken_for_the_holder_if_no_foreign_contender_precedes_it() {
+    const READER: &str = "0f8fad5bd9cb469fa16570867728950e__rlock__0000000000";
+    const WRITER: &str = "1f8fad5bd9cb469fa16570867728950e__lock__0000000001";
+    const LATE_READER: &str = "2f8fad5bd9cb469fa16570867728950e__rlock__0000000002";
+    let endpoint = server().await.endpoint();
+    let admin = coordinator(&endpoint).await.admin().layout(ClientLayout::Kazoo);
+    let outside = raw_client(&endpoint).await;
+    let path = path();
+    directory(&outside, &path).await;
+    for node in ["settings", READER, WRITER, LATE_READER] {
+        create_foreign_node(&outside, &path, node).await;
+    }
+
+    let listed = admin.contenders(Recipe::Mutex, &path).await.unwrap_err();
+    let released = admin.force_release(Recipe::Mutex, &path, "me").await.unwrap_err();
+    for error in [listed, released] {
+        assert_error(&error, ErrorKind::Corrupt, &path, READER);
+    }
+    assert_eq!(children(&outside, &path).await.len(), 4);
+
+    outside.delete(&format!("{path}/{READER}"), None).await.unwrap();
+    assert_eq!(admin.contenders(Recipe::Mutex, &path).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
