@@ -22,7 +22,7 @@ const SELECTING_OPTIONS: [(&str, &str); 7] = [
     ("kubeconfig", "leave the option out to use KUBECONFIG or ~/.kube/config"),
     ("namespace", "leave the option out to use the default namespace"),
     ("port", "write 5432 to use PostgreSQL's default port"),
-    ("root", "leave the option out to use no root"),
+    ("root", "to use no root, write root=/ for ZooKeeper and leave the option out for etcd"),
 ];
 
 /// Returns `true` for whitespace and for the invisible characters that get copied along with text.

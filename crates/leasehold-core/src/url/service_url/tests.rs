@@ -333,6 +333,7 @@ fn an_empty_option_that_selects_locks_is_rejected() {
     }
 
     assert!(fails("kv://a?r%6Fot=").contains("is empty"));
+    assert!(fails("kv://a/b?root=").contains("write root=/ for ZooKeeper"));
     ServiceUrl::parse("sql://?host=a,,b&port=,7,&password=&application_name=").unwrap();
 }
 
@@ -345,7 +346,7 @@ fn an_empty_path_segment_causes_a_warning_that_names_the_namespace() {
             "sql" => drop(url.take_segment("database").unwrap()),
             _ => drop(url.take_number()),
         }
-        url.warning(&url.namespace().unwrap().unwrap_or_default()).map(|finding| finding.description)
+        url.warning(Some(&url.namespace().unwrap().unwrap_or_default())).map(|finding| finding.description)
     };
 
     for (url, without_slash, namespace) in [
@@ -368,6 +369,23 @@ fn an_empty_path_segment_causes_a_warning_that_names_the_namespace() {
 
     // Removing this slash would turn the namespace into the database.
     assert!(warning("sql://a//prod").unwrap().starts_with("the database in the URL's path is empty"));
+}
+
+#[test]
+fn an_empty_part_of_a_root_or_an_address_causes_a_warning() {
+    let warning = |text| ServiceUrl::parse(text).unwrap().warning(None).map(|finding| finding.description);
+
+    for (url, start, explicit) in [
+        ("kv://a?root=/apps/", "the root URL option", "kv://a?root=/apps%2F"),
+        ("kv://a?root=/apps//x", "the root URL option", "kv://a?root=/apps/%2Fx"),
+        ("kv://a?root=//", "the root URL option", "kv://a?root=/"),
+        ("sql://me@:5432/db", "a host", "sql://me@:5432/db?host=/tmp"),
+        ("sql://a:/db", "a port", "sql://a:/db?port=7"),
+        ("sql://a,[::1]:/db", "a port", "sql://a,,[::1]/db"),
+    ] {
+        assert!(warning(url).expect(url).starts_with(start), "{url}");
+        assert_eq!(warning(explicit), None, "{explicit}");
+    }
 }
 
 #[test]
