@@ -13,6 +13,7 @@ use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::target::LockTarget;
 use crate::output::{escape_bytes, format_duration};
 use crate::status_line::{REFRESH_INTERVAL, StatusLine};
+use crate::warnings;
 
 /// Connects. `ttl` overrides the URL's TTL.
 pub(crate) async fn connect(
@@ -21,11 +22,15 @@ pub(crate) async fn connect(
     ttl: Option<Duration>,
     timeout: AcquireTimeout,
 ) -> Result<SingleKeyLock, CliError> {
-    let is_read_only = connection.parsed_url()?.is_read_only();
+    let parsed_url = connection.parsed_url()?;
     let url = connection.url()?.to_owned();
     let builder = timeout.limit_reading(read_credentials(move || SingleKeyClient::from_url(url))).await?;
 
-    let mut builder = builder.read_only(is_read_only);
+    if let Some(warning) = parsed_url.warning(None) {
+        warnings::print_one(&warning);
+    }
+
+    let mut builder = builder.read_only(parsed_url.is_read_only());
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }

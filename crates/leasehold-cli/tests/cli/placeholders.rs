@@ -4,6 +4,7 @@ use leasehold::config::Namespace;
 
 use crate::cron::database;
 use crate::fixture::check;
+use crate::job::start_redis;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unexpanded_occurrence_is_rejected_unless_it_is_literal() {
@@ -76,5 +77,21 @@ async fn every_command_refuses_an_empty_namespace_and_warns_about_an_empty_segme
 
         let printed = check(&format!("{url}?namespace=team/"), line, status).await;
         assert_eq!(printed.matches("selects the namespace \"team\"").count(), 1, "{line}: {printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_shared_with_redis_py_warns_about_an_empty_database() {
+    let (server, _) = start_redis().await;
+
+    for (path, warnings) in [("/", 1), ("/3", 0), ("", 0)] {
+        let url = &format!("redis://{}{path}?connect_timeout=30s&request_timeout=30s", server.endpoint());
+        for (line, status) in
+            [("run --layout redis-py --path k -- true", 0), ("who --layout redis-py --path k", 1)]
+        {
+            let printed = check(url, line, status).await;
+            assert_eq!(printed.matches("separates nothing").count(), warnings, "{url} {line}: {printed}");
+            assert!(!printed.contains("namespace"), "{printed}");
+        }
     }
 }
