@@ -45,6 +45,10 @@ impl Reader for EtcdReader {
         let layout = Layout::of(&self.keyspace, queue);
         let listing = listing::list(&self.connection, "listing entries", layout.prefix()).await?;
         final_slash::check(&layout, queue, listing.kvs.iter().map(KeyValue::key))?;
+        if listing.kvs.is_empty() {
+            final_slash::check_without_slash(&self.connection, &layout, queue).await?;
+        }
+
         Ok(layout.entries(&listing).into_iter().map(Entry::from).collect())
     }
 

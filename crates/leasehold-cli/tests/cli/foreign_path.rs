@@ -160,3 +160,17 @@ async fn a_path_that_lacks_the_final_slash_of_its_holder_is_refused() {
 
     check(url, "run --path /reports/ --layout etcd-v3 --no-wait -- true", 75).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_with_a_final_slash_that_its_holder_lacks_is_not_called_free() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let url = &format!("etcd://{}?root=/app&connect_timeout=30s&request_timeout=30s", server.endpoint());
+    let target = "--path /reports/ --layout etcd-v3";
+    let nested = hold(url, "run --path /reports/daily --layout etcd-v3").await;
+    check(url, &format!("who {target}"), 1).await;
+    nested.terminate();
+
+    let _holder = hold(url, "run --path /reports --layout etcd-v3").await;
+
+    assert_never_free(url, target, r#"use the path "/reports""#).await;
+}

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, GetOptions, LeaseGrantOptions, LockOptions, PutOptions};
+use etcd_client::{
+    Client, ConnectOptions, GetOptions, LeaseGrantOptions, LockOptions, Permission, PutOptions,
+};
 use futures::future::{join, join_all};
 use leasehold::admin::{Recipe, Released};
 use leasehold::backend::Severity;
@@ -76,6 +78,28 @@ async fn the_root_is_prepended_verbatim_to_every_key() {
         client.get("/prod/a/registers/", Some(GetOptions::new().with_prefix())).await.unwrap().count(),
         1
     );
+}
+
+#[tokio::test]
+async fn listing_a_path_with_a_final_slash_needs_no_access_beyond_its_queue() {
+    let server = EtcdServer::start(server_options()).await;
+    let mut admin = admin(&server).await;
+    for user in ["app", "root"] {
+        admin.role_add(user).await.unwrap();
+        admin.user_add(user, "pw", None).await.unwrap();
+        admin.user_grant_role(user, user).await.unwrap();
+    }
+    for prefix in ["/prod/", "/jobs//"] {
+        admin.role_grant_permission("app", Permission::read_write(prefix).with_prefix()).await.unwrap();
+    }
+    admin.auth_enable().await.unwrap();
+
+    for is_read_only in [false, true] {
+        let coordinator = app(&server.endpoint()).read_only(is_read_only).connect().await.unwrap();
+        let operator = coordinator.admin().layout(ClientLayout::EtcdV3);
+
+        assert!(operator.contenders(Recipe::Mutex, "jobs/").await.unwrap().is_empty());
+    }
 }
 
 #[tokio::test]
