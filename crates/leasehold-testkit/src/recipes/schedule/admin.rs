@@ -155,6 +155,8 @@ pub(super) async fn admin_commands_are_not_lost_when_racing_with_the_runner(fixt
 
     let is_listed = |job: &ScheduleInfo| job.running.as_ref().is_some_and(|run| run.due == started.run.due());
     let last_run = deployment.wait_for("the run is listed", is_listed).await.running;
+    // A run that starts in the same millisecond would look the same.
+    tokio::time::sleep(Duration::from_millis(2)).await;
     started.end(WorkOutcome::Success);
     admin.pause(JOB).await.expect("paused");
 
