@@ -153,7 +153,7 @@ pub mod composite {
 
 /// Types and constants for configuring a [`CoordinatorBuilder`] or a backend in code.
 pub mod config {
-    pub use crate::client::builder::DEFAULT_TIMEOUT;
+    pub use crate::contract::session::DEFAULT_TIMEOUT;
     pub use crate::client::work_loop::DEFAULT_GRACE;
     pub use crate::contract::backend::DEFAULT_TTL;
     pub use crate::contract::holder_info::HolderInfo;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::sleep;
 
-use super::page_sizer::PageSizer;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::batch::{BatchAnswer, BatchRead, MAX_BATCH_READS, Recency};
 use crate::contract::key_path::KeyPath;
@@ -17,6 +16,7 @@ use crate::contract::register_feed::{
 };
 use crate::contract::session::Session;
 use crate::engine::batch;
+use crate::engine::page_sizer::PageSizer;
 
 /// The pause between two polls, for each full batch of registers.
 const PAUSE_PER_BATCH: Duration = Duration::from_millis(500);
@@ -36,16 +36,13 @@ pub async fn poll_registers(
     followed: Followed<'_>,
     report: ReportRegisters<'_>,
 ) -> Result<(), BackendError> {
-    let mut sizer = PageSizer::new(1, MAX_BATCH_READS);
+    let mut sizer = sizer_for(session);
     loop {
         session.liveness().check_alive("watching registers")?;
 
         // The reads are current, because they follow a listing.
         let paths = session.registers(followed.kind, followed.prefix, "", usize::MAX).await?;
-        let registers = read_in_batches(session, paths, sizer).await?;
-
-        let batch_size = batch::size_for(value_sizes(&registers).max().unwrap_or(0));
-        sizer = PageSizer::new(batch_size, batch_size);
+        let registers = read_in_batches(session, paths, &mut sizer).await?;
         let pause = pause_after(&registers, session.ttl());
 
         report(RegisterReport::All(registers));
@@ -76,13 +73,17 @@ pub async fn read_registers(
     session: &dyn Session,
     registers: impl IntoIterator<Item = KeyPath>,
 ) -> Result<Vec<RegisterRead>, BackendError> {
-    read_in_batches(session, Vec::from_iter(registers), PageSizer::new(1, MAX_BATCH_READS)).await
+    read_in_batches(session, Vec::from_iter(registers), &mut sizer_for(session)).await
+}
+
+fn sizer_for(session: &dyn Session) -> PageSizer {
+    PageSizer::new(1, MAX_BATCH_READS, session.request_timeout())
 }
 
 async fn read_in_batches(
     session: &dyn Session,
     mut paths: Vec<KeyPath>,
-    mut sizer: PageSizer,
+    sizer: &mut PageSizer,
 ) -> Result<Vec<RegisterRead>, BackendError> {
     // Large values often have similar names, and a batch that is full of them would hold up the
     // session's renewals. In a scattered order, each batch is a fair sample of the next.

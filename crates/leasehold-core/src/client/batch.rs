@@ -5,25 +5,21 @@
 //! 1. The batches are sent one after another, and each is retried on its own. If a read that was
 //!    sent separately needs a retry, it starts the next batch. Otherwise, occasional failures would
 //!    keep a large batch from ever succeeding.
-//! 2. The size of a value isn't known until it has been read. The first batch is therefore small,
-//!    and each later one is limited by the [size](batch::size_after) of the previous reply and by
-//!    the [time](batch::size_within) that it took.
-//! 3. A batch that times out may have been too large, so the next has a single read, and from
-//!    then on the batches at most double. If the single read times out too, the service is
-//!    unavailable.
-//! 4. Dropping the future cancels the batch in flight.
+//! 2. A [`PageSizer`] sizes the batches. One that times out may have been too large, so the next
+//!    has a single read. If that times out too, the service is unavailable.
+//! 3. Dropping the future cancels the batch in flight.
 
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use tokio::time::Instant;
 
 use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::BackendError;
-use crate::contract::batch::{BatchAnswer, BatchRead, Recency};
+use crate::contract::batch::{BatchAnswer, BatchRead, MAX_BATCH_READS, Recency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::Entry;
 use crate::contract::session::VersionedValue;
+use crate::engine::page_sizer::PageSizer;
 use crate::engine::{LiveSession, batch};
 use crate::error::Error;
 
@@ -72,30 +68,22 @@ impl KeyHandle {
         mut unread: &[BatchRead],
     ) -> Result<Vec<Result<BatchAnswer, BackendError>>, Error> {
         let mut all = Vec::with_capacity(unread.len());
-        let mut batch_size = batch::FIRST_SIZE;
-        // A batch's time may have been latency, which a very small batch wouldn't save.
-        let mut min_size = batch::FIRST_SIZE;
-        let mut max_growth = usize::MAX;
         let request_timeout = self.coordinator().engine().request_timeout;
+        let mut sizer = PageSizer::new(batch::FIRST_SIZE, MAX_BATCH_READS, request_timeout);
 
         while !unread.is_empty() {
-            let size = batch_size.min(unread.len());
+            let size = sizer.start_page().min(unread.len());
             let reads = Arc::<[BatchRead]>::from(&unread[..size]);
-            let started = Instant::now();
             let outcomes = match self.read_with_retry(operation, move |live| read(live, reads.clone())).await
             {
                 Err(error) if error.is_retryable() && size > 1 => {
-                    batch_size = 1;
-                    min_size = min_size.min(size / 2);
-                    max_growth = 2;
+                    sizer.shrink();
                     continue;
                 }
                 outcomes => outcomes?,
             };
 
-            let within_timeout = batch::size_within(request_timeout / 4, outcomes.len(), started.elapsed());
-            let max_size = within_timeout.max(min_size).min(size.saturating_mul(max_growth));
-            batch_size = batch::size_after(&outcomes).min(max_size);
+            sizer.record_page(outcomes.len(), outcomes.iter().flatten().map(BatchAnswer::value_bytes).sum());
             unread = &unread[outcomes.len()..];
             all.extend(outcomes);
         }

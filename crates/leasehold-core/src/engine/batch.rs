@@ -21,16 +21,12 @@ pub(crate) const FIRST_SIZE: usize = 16;
 /// A moderate size for a reply. A much larger one could time out, or delay the session's renewals.
 pub(crate) const REPLY_BYTES: usize = 4 << 20;
 
-/// Returns the number of reads per batch at which the reply has a moderate size.
-pub(crate) fn size_for(bytes_per_read: usize) -> usize {
-    (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
-}
-
-/// Returns the [size](size_for) of a batch whose answers are like these.
+/// Returns the number of reads per batch at which a reply like this one has a moderate size.
 pub(crate) fn size_after(outcomes: &[Result<BatchAnswer, BackendError>]) -> usize {
     let answers = outcomes.iter().flatten();
     let total_bytes: usize = answers.clone().map(BatchAnswer::value_bytes).sum();
-    total_bytes.checked_div(answers.count()).map_or(FIRST_SIZE, size_for)
+    let Some(bytes_per_read) = total_bytes.checked_div(answers.count()) else { return FIRST_SIZE };
+    (REPLY_BYTES / bytes_per_read.max(1)).clamp(1, MAX_BATCH_READS)
 }
 
 /// Returns the size of a batch that should take `time`, given that one of `size` took `elapsed`.

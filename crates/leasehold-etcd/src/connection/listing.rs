@@ -73,7 +73,7 @@ pub(crate) async fn list_large(
     range: &PrefixRange,
 ) -> Result<Listing, BackendError> {
     let mut listing = Listing { revision: 0, kvs: Vec::new() };
-    let mut sizer = PageSizer::new(FIRST_LARGE_PAGE_SIZE, MAX_LARGE_PAGE_SIZE);
+    let mut sizer = PageSizer::new(FIRST_LARGE_PAGE_SIZE, MAX_LARGE_PAGE_SIZE, connection.request_timeout());
     loop {
         let start = listing.kvs.len();
         match listing.read_page(connection, what, range, GetOptions::new(), sizer.start_page()).await {

@@ -55,7 +55,7 @@ struct Listing {
 
 impl RegisterFeed<'_> {
     pub(super) async fn follow(&self, session: &dyn Session, report: ReportRegisters<'_>) -> Result<()> {
-        let mut sizer = PageSizer::new(FIRST_PAGE_SIZE, PAGE_SIZE);
+        let mut sizer = PageSizer::new(FIRST_PAGE_SIZE, PAGE_SIZE, session.request_timeout());
         loop {
             session.liveness().check_alive(WHAT)?;
             let events =
