@@ -6,7 +6,7 @@ use etcd_client::KeyValue;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPath, VersionedValue, async_trait,
-    scan_registers,
+    scan_registers, sort_yielding,
 };
 
 use crate::connection::{Connection, listing};
@@ -25,20 +25,13 @@ impl Reader for EtcdReader {
         let prefix = keyspace.prefix(kind) + prefix;
         let listing = listing::list(&self.connection, "listing queues", &prefix).await?;
 
-        let mut paths: Vec<KeyPath> = Vec::new();
-        for kv in &listing.kvs {
-            if let Some(path) = keys::queue_of(keyspace, kind, kv.key())
-                && paths.last() != Some(&path)
-                && Layout::of(keyspace, &path).read(kv).is_some()
-            {
-                paths.push(path);
-            }
-        }
+        let paths = listing.kvs.into_iter().filter_map(|kv| {
+            let path = keys::queue_of(keyspace, kind, kv.key())?;
+            Layout::of(keyspace, &path).read(&kv).map(|_| path.clone())
+        });
 
         // Key order differs from path order: `a/…` sorts after `a-/…`, but `a` before `a-`.
-        paths.sort();
-        paths.dedup();
-        Ok(paths)
+        Ok(sort_yielding(paths).await)
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

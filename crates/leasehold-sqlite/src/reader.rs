@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, Backoff, BatchAnswer, BatchRead, Entry, Fingerprint, Idempotency,
-    KeyKind, KeyPath, SessionOptions, VersionedValue, async_trait, scan_registers,
+    KeyKind, KeyPath, SessionOptions, VersionedValue, async_trait, collect_yielding, scan_registers,
 };
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -68,7 +68,8 @@ impl Reader for SqliteReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.options.namespace;
         let names = self.select("listing queues", queries::queue_names(namespace, kind, prefix)).await?;
-        Ok(names.iter().filter_map(|name| KeyPath::from_listing(namespace, kind, name)).collect())
+        let paths = names.into_iter().filter_map(|name| KeyPath::from_listing(namespace, kind, &name));
+        Ok(collect_yielding(paths).await)
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

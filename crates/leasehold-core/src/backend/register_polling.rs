@@ -2,6 +2,7 @@
 //!
 //! Only reads are sent, so dropping any of these futures has no effect.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::contract::register_feed::{
 use crate::contract::session::Session;
 use crate::engine::batch;
 use crate::engine::page_sizer::PageSizer;
+use crate::util::yielding::{collect_yielding, sort_yielding};
 
 /// The pause between two polls, for each full batch of registers.
 const PAUSE_PER_BATCH: Duration = Duration::from_millis(500);
@@ -82,15 +84,16 @@ fn sizer_for(session: &dyn Session) -> PageSizer {
 
 async fn read_in_batches(
     session: &dyn Session,
-    mut paths: Vec<KeyPath>,
+    paths: Vec<KeyPath>,
     sizer: &mut PageSizer,
 ) -> Result<Vec<RegisterRead>, BackendError> {
     // Large values often have similar names, and a batch that is full of them would hold up the
     // session's renewals. In a scattered order, each batch is a fair sample of the next.
     let hasher = BuildHasherDefault::<DefaultHasher>::new();
-    paths.sort_by_cached_key(|path| hasher.hash_one(path));
+    let scattered = sort_yielding(paths.into_iter().map(|path| (hasher.hash_one(&path), path))).await;
+    let paths: Vec<_> = collect_yielding(scattered.into_iter().map(|(_, path)| path)).await;
 
-    let mut found = Vec::with_capacity(paths.len());
+    let mut found = BTreeMap::new();
     while let Some(next) = paths[found.len()..].chunks(sizer.start_page()).next() {
         match read_batch(session, next).await {
             Ok(registers) => {
@@ -100,9 +103,7 @@ async fn read_in_batches(
             Err(error) => sizer.record_failure(error)?,
         }
     }
-
-    found.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-    Ok(found)
+    Ok(collect_yielding(found).await)
 }
 
 async fn read_batch(session: &dyn Session, paths: &[KeyPath]) -> Result<Vec<RegisterRead>, BackendError> {

@@ -13,3 +13,4 @@ pub(crate) mod poll_hook;
 pub(crate) mod sync;
 pub(crate) mod wait_list;
 pub(crate) mod withdrawals;
+pub(crate) mod yielding;

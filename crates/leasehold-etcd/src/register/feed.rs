@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use leasehold_core::backend::replica::WatchEvent;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, KeyKind, KeyPath, RegisterRead, RegisterReport, ReportRegisters,
-    check_interval,
+    check_interval, collect_yielding,
 };
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -57,7 +57,8 @@ impl<'a> FollowedRange<'a> {
 
     pub(crate) async fn report_once(self, report: ReportRegisters<'_>) -> Result<(), BackendError> {
         let listing = listing::list_large(self.connection, WHAT, &self.keys).await?;
-        report(RegisterReport::All(listing.kvs.into_iter().filter_map(|kv| self.read(&kv)).collect()));
+        let registers = listing.kvs.into_iter().filter_map(|kv| self.read(&kv));
+        report(RegisterReport::All(collect_yielding(registers).await));
         Ok(())
     }
 
@@ -136,11 +137,8 @@ impl Feed<'_, '_> {
         let listing = listing::list_large(self.range.connection, WHAT, &self.range.keys).await?;
         self.verified = listing.revision;
 
-        let mut registers = Vec::with_capacity(listing.kvs.len());
-        for kv in listing.kvs {
-            let register = self.put(&kv);
-            registers.extend(register);
-        }
+        self.known.reserve(listing.kvs.len());
+        let registers = collect_yielding(listing.kvs.into_iter().filter_map(|kv| self.put(&kv))).await;
         (self.report)(RegisterReport::All(registers));
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
-    SessionOptions, VersionedValue, async_trait, scan_registers,
+    SessionOptions, VersionedValue, async_trait, collect_yielding, scan_registers,
 };
 use tokio::time::Instant;
 
@@ -125,7 +125,8 @@ impl PostgresReader {
 impl Reader for PostgresReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let names = self.queue_names(kind, prefix).await?;
-        Ok(names.iter().filter_map(|name| KeyPath::from_listing(&self.namespace, kind, name)).collect())
+        let paths = names.into_iter().filter_map(|name| KeyPath::from_listing(&self.namespace, kind, &name));
+        Ok(collect_yielding(paths).await)
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

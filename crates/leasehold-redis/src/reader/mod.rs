@@ -10,7 +10,7 @@ mod read_batch;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
-    SessionOptions, VersionedValue, async_trait, scan_registers,
+    SessionOptions, VersionedValue, async_trait, collect_yielding, scan_registers,
 };
 use redis::cmd;
 
@@ -182,7 +182,8 @@ impl RedisReader {
 impl Reader for RedisReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let headers = self.headers("listing queues", &format!("{}/{prefix}", kind.segment())).await?;
-        Ok(headers.iter().filter_map(|header| self.keyspace.parse_queue(&header.queue)).collect())
+        let paths = headers.into_iter().filter_map(|header| self.keyspace.parse_queue(&header.queue));
+        Ok(collect_yielding(paths).await)
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

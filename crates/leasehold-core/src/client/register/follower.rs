@@ -6,22 +6,25 @@
 //!    changes. That keeps the clients' unbounded event channels drained.
 //! 2. The task merges the backend's reports into a [`Mirror`] and then wakes the follower. A
 //!    wake-up that finds the channel full isn't needed, since the pending one is received before
-//!    the follower looks at the mirror.
+//!    the follower takes the changes. A merge yields, and the backend isn't polled meanwhile, so
+//!    reports can't pile up.
 //! 3. The task starts over whenever the backend returns or the session is lost. The first report
 //!    after that is complete, so the mirror catches up with whatever was missed.
 //! 4. The task only reads, so it can be dropped at any await. It ends with the follower, or when
 //!    the coordinator shuts down, which closes the channel.
 //! 5. A listing is the first report, after which the backend's call is dropped.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::{FusedFuture, FutureExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::mirror::{Change, Content, Mirror, by_name};
+use super::mirror::{Change, Content, Mirror, UnseenChanges, change_of};
 use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::{KeyKind, KeyPath};
@@ -32,12 +35,11 @@ use crate::engine::stall::Stall;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::Error;
 use crate::util::environment::Backoff;
-use crate::util::sync::Mutex;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 impl KeyHandle {
-    /// Reads the registers whose names start with this handle's name, sorted by name.
+    /// Reads the registers whose names start with this handle's name.
     ///
     /// # Errors
     /// The same errors as [`KeyHandle::read_with_retry`].
@@ -51,25 +53,25 @@ impl KeyHandle {
             async move { first_report(&*live.session, &prefix).await }
         });
 
-        let registers = by_name(self.name(), read.await?);
-        Ok(registers.into_iter().filter_map(|(name, content)| Some((name, content?))))
+        let registers = read.await?.into_iter().filter_map(|read| change_of(self.name(), read));
+        Ok(registers.filter_map(|(name, content)| Some((name, content?))))
     }
 
     /// Starts following the registers whose names start with this handle's name.
     pub(crate) fn follow_prefix(&self) -> Follower {
         let engine = self.coordinator().engine();
-        let mirror = Arc::<Mutex<Mirror>>::default();
+        let unseen = UnseenChanges::default();
         let (wake, reported) = mpsc::channel(1);
 
         let task = FollowTask {
             engine: engine.clone(),
             prefix: self.name().clone(),
-            mirror: mirror.clone(),
+            mirror: Mirror::new(self.name().clone(), unseen.clone()),
             wake,
             stall: Stall::new(engine),
         };
         let task = engine.driver.spawn(engine.draining.clone().run_until_cancelled_owned(task.run()));
-        Follower { mirror, reported, has_yielded: false, _task: AbortOnDropHandle::new(task) }
+        Follower { unseen, reported, has_yielded: false, _task: AbortOnDropHandle::new(task) }
     }
 }
 
@@ -99,7 +101,7 @@ async fn first_report(session: &dyn Session, prefix: &str) -> Result<Vec<Registe
 
 /// The receiving side of a task, which stops when this is dropped.
 pub(crate) struct Follower {
-    mirror: Arc<Mutex<Mirror>>,
+    unseen: UnseenChanges,
     reported: mpsc::Receiver<()>,
     has_yielded: bool,
     _task: AbortOnDropHandle<Option<()>>,
@@ -112,7 +114,7 @@ impl Follower {
         loop {
             let Some(()) = ready!(self.reported.poll_recv(context)) else { return Poll::Ready(None) };
 
-            let changes = self.mirror.lock().take_changes();
+            let changes = self.unseen.take();
             if !self.has_yielded || !changes.is_empty() {
                 self.has_yielded = true;
                 return Poll::Ready(Some(changes));
@@ -124,7 +126,7 @@ impl Follower {
 struct FollowTask {
     engine: Arc<Engine>,
     prefix: Arc<str>,
-    mirror: Arc<Mutex<Mirror>>,
+    mirror: Mirror,
     wake: mpsc::Sender<()>,
     stall: Stall,
 }
@@ -166,18 +168,24 @@ impl FollowTask {
     ) -> Result<(), BackendError> {
         let prefix = &KeyPath::segment_prefix(KeyKind::Register, &self.prefix);
         let followed = Followed { kind: KeyKind::Register, prefix, wants_changes: true };
-        let mut report = |report| {
-            first_report_at.get_or_insert_with(Instant::now);
-            self.stall.end();
-            self.mirror.lock().merge(&self.prefix, report);
-            let _ = self.wake.try_send(());
-        };
+        let (sender, mut reports) = mpsc::unbounded_channel();
+        let mut report = |report| _ = sender.send(report);
+        let mut call = pin!(live.session.follow_registers(followed, &mut report).fuse());
 
-        let outcome = tokio::select! {
-            biased;
-            _ = live.liveness().wait_loss_noticed() => Ok(()),
-            outcome = live.session.follow_registers(followed, &mut report) => outcome,
-        };
+        let mut outcome = Ok(());
+        while !(call.is_terminated() && reports.is_empty()) {
+            tokio::select! {
+                biased;
+                Some(report) = reports.recv() => {
+                    first_report_at.get_or_insert_with(Instant::now);
+                    self.stall.end();
+                    self.mirror.merge(report).await;
+                    let _ = self.wake.try_send(());
+                }
+                _ = live.liveness().wait_loss_noticed() => break,
+                ended = &mut call => outcome = ended,
+            }
+        }
         if outcome.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::SessionLost) {
             live.mark_ended();
         }
