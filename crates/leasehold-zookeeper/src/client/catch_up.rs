@@ -9,20 +9,14 @@
 //! 3. A transaction is ordered behind all writes that the leader has accepted, and is answered
 //!    after a quorum has logged it. A deposed leader has no quorum.
 //! 4. Step 3 also holds for a transaction that changes nothing, or fails its check.
-//! 5. A caller can only rely on a request that was sent after it arrived. If one is already in
-//!    flight, the caller waits for its reply, and then shares the next request with everyone else
-//!    who waited.
-//! 6. The callers own the request, and any of them can poll it. Once they have all been dropped,
-//!    nothing is left, and the next caller sends a new request.
+//! 5. Callers that arrive together [share a request](SharedRequest).
 
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, Shared, WeakShared};
 use leasehold_core::backend::Namespace;
-use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
+use crate::client::shared_request::{SharedReply, SharedRequest};
 use crate::client::transaction::{ANY_VERSION, commit};
 
 /// A request that changes nothing, but has to reach the leader.
@@ -52,32 +46,17 @@ impl NoOp {
     }
 }
 
-type Reply = BoxFuture<'static, Result<(), Error>>;
-
 /// Sends the requests that make a session's reads current.
 pub(crate) struct CatchUp {
     no_op: NoOp,
     /// The namespace's node.
     node: Arc<str>,
-    latest: Mutex<LatestRequest>,
-}
-
-#[derive(Default)]
-struct LatestRequest {
-    number: u64,
-    reply: Option<WeakShared<Reply>>,
-}
-
-impl LatestRequest {
-    /// Returns the reply, if a caller is still waiting for it.
-    fn reply(&self) -> Option<Shared<Reply>> {
-        self.reply.as_ref()?.upgrade()
-    }
+    request: SharedRequest<()>,
 }
 
 impl CatchUp {
     pub(crate) fn new(no_op: NoOp, namespace: &Namespace) -> Self {
-        Self { no_op, node: format!("/{}", namespace.as_str()).into(), latest: Mutex::default() }
+        Self { no_op, node: format!("/{}", namespace.as_str()).into(), request: SharedRequest::default() }
     }
 
     /// Returns the strongest request that the session may send.
@@ -92,36 +71,10 @@ impl CatchUp {
 
     /// Waits until the client has been given a request that is newer than this call, and returns
     /// its reply. If that reply is `Ok`, every read that the client gets from now on is current.
-    pub(crate) async fn begin(&self, client: &Arc<Client>) -> Shared<Reply> {
-        let (too_old, in_flight) = {
-            let latest = self.latest.lock();
-            (latest.number, latest.reply())
-        };
-        if let Some(in_flight) = in_flight {
-            // Its outcome only concerns the earlier callers.
-            let _ = in_flight.await;
-        }
-
-        let mut latest = self.latest.lock();
-        if latest.number > too_old
-            && let Some(reply) = latest.reply()
-        {
-            return reply;
-        }
-
-        let reply = self.send(client);
-        *latest = LatestRequest { number: latest.number + 1, reply: reply.downgrade() };
-        reply
-    }
-
-    fn send(&self, client: &Arc<Client>) -> Shared<Reply> {
+    pub(crate) async fn begin(&self, client: &Arc<Client>) -> SharedReply<()> {
         let no_op = self.no_op;
         let client = client.clone();
         let node = self.node.clone();
-        let reply = async move { no_op.send(&client, &node).await }.boxed().shared();
-
-        // The first poll passes the request to the client.
-        let _ = reply.clone().now_or_never();
-        reply
+        self.request.begin(async move { no_op.send(&client, &node).await }).await
     }
 }

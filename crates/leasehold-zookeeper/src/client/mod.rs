@@ -9,6 +9,7 @@ pub(crate) mod extra_client;
 mod mute_logs;
 pub(crate) mod probe;
 pub(crate) mod root;
+pub(crate) mod shared_request;
 pub(crate) mod spawner;
 pub(crate) mod survey;
 #[cfg(feature = "tls")]

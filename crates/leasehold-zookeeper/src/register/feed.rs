@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! 1. We add a [`DirectoryWatch`], list the directory and read the registers. An event only marks
-//!    its register as *dirty*, and the dirty registers are read together. One read follows another
-//!    on a single client, so no register goes back in time.
+//! 1. We add a [`DirectoryWatch`], [list the directory](super::shared_listings) and read the
+//!    registers. An event only marks its register as *dirty*, and the dirty registers are read
+//!    together. One read follows another on a single client, so no register goes back in time.
 //! 2. A regular *check* compares the names if the directory's `pzxid` has moved. Nothing sums up
 //!    the children's versions, so it only compares a [slice](CHECK_BUDGET) of those, in rotation.
 //! 3. The server sends an event before any reply that shows the change. If a check finds a
@@ -20,11 +20,13 @@ use futures::FutureExt;
 use futures::future::join_all;
 use leasehold_core::backend::{
     BackendError, Followed, KeyPath, Namespace, RegisterRead, RegisterReport, ReportRegisters, Session,
-    check_interval, poll_registers, read_registers,
+    check_interval, collect_yielding, poll_registers, read_registers,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::task::coop::consume_budget;
+use tokio::time::sleep_until;
 use zookeeper_client::{Error, Stat};
 
+use super::Registers;
 use super::directory_watch::DirectoryWatch;
 use super::layout::{RegisterNode, kind_directory};
 use crate::connection::polled_nodes::MAX_VALUE_BYTES;
@@ -41,22 +43,24 @@ const LARGE_COST: usize = 16;
 
 /// The registers of one kind whose last segment starts with a prefix.
 pub(crate) struct FollowedNames<'a> {
+    registers: &'a Registers,
     namespace: &'a Namespace,
     followed: Followed<'a>,
     directory: String,
 }
 
 impl<'a> FollowedNames<'a> {
-    pub(crate) fn new(namespace: &'a Namespace, followed: Followed<'a>) -> Self {
-        Self { namespace, followed, directory: kind_directory(namespace.as_str(), followed.kind.segment()) }
+    pub(crate) fn new(registers: &'a Registers, namespace: &'a Namespace, followed: Followed<'a>) -> Self {
+        let directory = kind_directory(namespace.as_str(), followed.kind.segment());
+        Self { registers, namespace, followed, directory }
     }
 
     pub(crate) async fn follow(
         self,
         session: &dyn Session,
-        connection: &Connection,
         report: ReportRegisters<'_>,
     ) -> Result<(), BackendError> {
+        let connection = &*self.registers.connection;
         let watch = if self.followed.wants_changes {
             DirectoryWatch::open(connection, &self.directory).await?
         } else {
@@ -94,14 +98,14 @@ impl<'a> FollowedNames<'a> {
     }
 
     async fn list(&self, request: &Request<'_>) -> Result<Listing, BackendError> {
-        match request.reply(request.client().get_children(&self.directory)).await {
-            Ok((children, stat)) => {
-                let registers = children.iter().filter_map(|child| self.register_named(child)).collect();
-                Ok(Listing { registers, zxid: stat.pzxid })
-            }
-            Err(Error::NoNode) => Ok(Listing { registers: BTreeSet::new(), zxid: 0 }),
-            Err(error) => Err(request.read_error(error)),
+        let names = self.registers.listings.list(request, &self.directory).await?;
+
+        let mut registers = BTreeSet::new();
+        for name in names.starting_with(self.followed.prefix) {
+            registers.extend(self.register_named(name));
+            consume_budget().await;
         }
+        Ok(Listing { registers, zxid: names.zxid })
     }
 }
 
@@ -165,14 +169,15 @@ impl Feed<'_> {
         report(RegisterReport::All(self.read_dirty().await?));
 
         let interval = check_interval(self.session.ttl(), 0);
-        let mut due = Instant::now() + interval;
+        let listings = &self.names.registers.listings;
+        let mut due = listings.next_check(interval);
         loop {
             let mut differing = Vec::new();
             tokio::select! {
                 biased;
                 () = sleep_until(due) => {
                     differing = self.check().await?;
-                    due = Instant::now() + interval;
+                    due = listings.next_check(interval);
                 }
                 event = self.watch.next() => {
                     let Some(node) = event else { return Ok(()) };
@@ -202,6 +207,7 @@ impl Feed<'_> {
                 Some(known) => self.known.insert(register.clone(), known),
                 None => self.known.remove(register),
             };
+            consume_budget().await;
         }
         Ok(reads)
     }
@@ -224,12 +230,17 @@ impl Feed<'_> {
             return Ok(Vec::new());
         }
 
-        let Listing { registers, zxid } = self.names.list(request).await?;
+        let Listing { mut registers, zxid } = self.names.list(request).await?;
         self.listed_zxid = zxid;
 
-        let deleted = self.known.keys().filter(|register| !registers.contains(*register));
-        let created = registers.iter().filter(|register| !self.known.contains_key(*register));
-        Ok(deleted.chain(created).cloned().collect())
+        // What remains are the registers that are either listed or known, but not both.
+        for register in self.known.keys() {
+            if !registers.remove(register) {
+                registers.insert(register.clone());
+            }
+            consume_budget().await;
+        }
+        Ok(collect_yielding(registers).await)
     }
 
     async fn check_versions(&mut self, request: &Request<'_>) -> Result<Vec<KeyPath>, BackendError> {
