@@ -153,11 +153,11 @@ pub mod composite {
 
 /// Types and constants for configuring a [`CoordinatorBuilder`] or a backend in code.
 pub mod config {
-    pub use crate::contract::session::DEFAULT_TIMEOUT;
     pub use crate::client::work_loop::DEFAULT_GRACE;
     pub use crate::contract::backend::DEFAULT_TTL;
     pub use crate::contract::holder_info::HolderInfo;
     pub use crate::contract::key_path::{MAX_NAME_BYTES, NameError, Namespace};
+    pub use crate::contract::session::DEFAULT_TIMEOUT;
     pub use crate::endpoints::{Host, Resolver};
     pub use crate::url::duration::{ParseDurationError, parse_duration};
     pub use crate::url::secret::Secret;

@@ -90,6 +90,7 @@ mod scheme;
 mod scripts;
 mod server_settings;
 mod single_key;
+mod stamps;
 mod store;
 
 pub use backend::RedisBackend;

@@ -45,7 +45,7 @@ pub async fn poll_registers(
         // The reads are current, because they follow a listing.
         let paths = session.registers(followed.kind, followed.prefix, "", usize::MAX).await?;
         let registers = read_in_batches(session, paths, &mut sizer).await?;
-        let pause = pause_after(&registers, session.ttl());
+        let pause = pause_after(registers.len(), &registers, session.ttl());
 
         report(RegisterReport::All(registers));
         sleep(pause).await;
@@ -57,10 +57,11 @@ fn value_sizes(registers: &[RegisterRead]) -> impl Iterator<Item = usize> {
     contents.map(|content| content.value.len())
 }
 
-fn pause_after(registers: &[RegisterRead], ttl: Duration) -> Duration {
-    let batches = u32::try_from(registers.len() / MAX_BATCH_READS + 1).unwrap_or(u32::MAX);
+/// Returns the pause after a poll of `count` registers.
+pub(super) fn pause_after(count: usize, downloaded: &[RegisterRead], ttl: Duration) -> Duration {
+    let batches = u32::try_from(count / MAX_BATCH_READS + 1).unwrap_or(u32::MAX);
     let pause = (PAUSE_PER_BATCH * batches).min(check_interval(ttl, 0));
-    pause.max(time_to_read(value_sizes(registers).sum()))
+    pause.max(time_to_read(value_sizes(downloaded).sum()))
 }
 
 /// Reads registers for a [`RegisterReport`]. The answers are [`Recency::Unconfirmed`], and sorted

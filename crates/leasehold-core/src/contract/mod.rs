@@ -20,6 +20,7 @@ pub(crate) mod queue;
 pub(crate) mod recipe;
 pub(crate) mod register_feed;
 pub(crate) mod register_scan;
+pub(crate) mod register_stamps;
 pub(crate) mod renewal;
 mod renewal_record;
 pub(crate) mod server_report;

@@ -83,7 +83,7 @@ where
 }
 
 /// Returns a key that sorts just before `prefix`, with no escaped path in between.
-fn just_below(prefix: &str) -> Vec<u8> {
+pub(crate) fn just_below(prefix: &str) -> Vec<u8> {
     let mut key = prefix.as_bytes().to_vec();
     if let Some(last) = key.pop() {
         key.extend([last.saturating_sub(1), 0x7f]);

@@ -22,6 +22,7 @@
 pub(crate) mod batcher;
 mod read_batch;
 pub(crate) mod reader;
+mod stamps;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -38,8 +39,9 @@ use leasehold_core::backend::store::{
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, Contenders, DeleteOutcome,
-    EnqueueStatus, Entry, Finding, Fingerprint, GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry,
-    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
+    EnqueueStatus, Entry, Finding, Fingerprint, Followed, GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode,
+    NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, ReportRegisters, Session, SessionOptions,
+    UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
@@ -517,6 +519,15 @@ impl Store for PostgresStore {
 
     async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>, BackendError> {
         self.reader.register_keys(kind, page).await
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        followed: Followed<'_>,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        self.reader.follow_registers(session, followed, report).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
-    SessionOptions, VersionedValue, async_trait, collect_yielding, scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, Followed, KeyKind, KeyPage, KeyPath, Namespace,
+    ReportRegisters, Session, SessionOptions, VersionedValue, async_trait, collect_yielding,
+    poll_changed_registers, scan_registers,
 };
 use tokio::time::Instant;
 
@@ -162,5 +163,14 @@ impl Reader for PostgresReader {
     ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys = |page| self.register_keys(kind, page);
         scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        followed: Followed<'_>,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        poll_changed_registers(self, session, followed, report).await
     }
 }

@@ -22,6 +22,7 @@ mod logical_replication;
 mod manual_edits;
 mod permissions;
 mod pooler;
+mod prefix_watches;
 mod promotion;
 mod replaced_primary;
 mod restores;

@@ -37,6 +37,10 @@ impl Keyspace {
         Self { namespace: namespace.clone(), key_prefix, session: session.to_owned(), keys }
     }
 
+    pub(crate) fn namespace(&self) -> &Namespace {
+        &self.namespace
+    }
+
     /// Returns the prefix of all keys and channels.
     pub(crate) fn key_prefix(&self) -> &str {
         &self.key_prefix

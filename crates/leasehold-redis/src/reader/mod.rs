@@ -9,8 +9,9 @@ mod read_batch;
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, KeyKind, KeyPage, KeyPath, Namespace,
-    SessionOptions, VersionedValue, async_trait, collect_yielding, scan_registers,
+    BackendError, BatchAnswer, BatchRead, Entry, Fingerprint, Followed, KeyKind, KeyPage, KeyPath,
+    ReportRegisters, Session, SessionOptions, VersionedValue, async_trait, collect_yielding,
+    poll_changed_registers, scan_registers,
 };
 use redis::cmd;
 
@@ -21,6 +22,7 @@ use crate::error::corrupt;
 use crate::queue::codec;
 use crate::queue::keys::Keyspace;
 use crate::register;
+use crate::stamps::RedisStamps;
 
 /// The number of index members per request.
 const PAGE_SIZE: usize = 250;
@@ -33,7 +35,6 @@ type Values = Vec<Option<Vec<u8>>>;
 pub(crate) struct RedisReader {
     connection: Connection,
     keyspace: Keyspace,
-    namespace: Namespace,
     verified: VerifiedFingerprints,
 }
 
@@ -64,12 +65,7 @@ impl RedisReader {
         let connection = Connection::new(dialer, namespace, connect_timeout, request_timeout).read_only(true);
 
         connection.check_server().await?;
-        Ok(Self {
-            connection,
-            keyspace,
-            namespace: namespace.clone(),
-            verified: VerifiedFingerprints::default(),
-        })
+        Ok(Self { connection, keyspace, verified: VerifiedFingerprints::default() })
     }
 
     fn key(&self, name: &str) -> String {
@@ -227,6 +223,16 @@ impl Reader for RedisReader {
             Ok(keys.map(<[u8]>::to_vec).collect())
         };
 
-        scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
+        scan_registers(self.keyspace.namespace(), kind, prefix, after, count, read_keys).await
+    }
+
+    async fn follow_registers(
+        &self,
+        session: &dyn Session,
+        followed: Followed<'_>,
+        report: ReportRegisters<'_>,
+    ) -> Result<(), BackendError> {
+        let stamps = RedisStamps { connection: &self.connection, keyspace: &self.keyspace };
+        poll_changed_registers(&stamps, session, followed, report).await
     }
 }

@@ -44,6 +44,7 @@ scripts! {
     READ_BATCH = "prelude", "read_batch";
     DELETE = "prelude", "touch", "delete";
     REGISTERS = "registers";
+    STAMPS = "stamps";
     MARK_CONFIRMED = "mark_confirmed";
     CONFIRM_GRANT = "prelude", "touch", "confirm_grant";
     VERSION = "prelude", "version";

@@ -16,6 +16,7 @@ mod fixture;
 mod late_replies;
 mod operators;
 mod predecessor;
+mod prefix_watches;
 mod quorum_lock;
 mod redis_py;
 mod registers;

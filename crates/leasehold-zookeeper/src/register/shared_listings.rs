@@ -61,7 +61,11 @@ impl SharedListings {
         self.created + interval.mul_f64(rounds + 1.0)
     }
 
-    pub(super) async fn list(&self, request: &Request<'_>, path: &str) -> Result<Arc<ChildNames>, BackendError> {
+    pub(super) async fn list(
+        &self,
+        request: &Request<'_>,
+        path: &str,
+    ) -> Result<Arc<ChildNames>, BackendError> {
         let listing = self.listing_of(request.client(), path);
         let reply = request.reply(listing.begin(list(request.client().clone(), path.to_owned()))).await;
         request.read(reply).await

@@ -1,6 +1,7 @@
 //! Registers on paused time over the memory service. Injects each fault into each call, with and
 //! without concurrent writers.
 
+mod change_polling;
 mod deletions;
 mod late_writes;
 mod lost_replies;
