@@ -66,3 +66,29 @@ impl<T: Clone> SharedRequest<T> {
         reply
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::pin::pin;
+
+    use futures::channel::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn callers_share_the_first_request_that_is_sent_after_they_arrive() {
+        let request = SharedRequest::default();
+        let (answer, reply) = oneshot::channel();
+        let in_flight = request.begin(reply.map(|number| Ok(number.unwrap()))).await;
+
+        let mut second = pin!(request.begin(ready(Ok(2))));
+        let mut third = pin!(request.begin(ready(Ok(3))));
+        assert!(second.as_mut().now_or_never().is_none());
+        assert!(third.as_mut().now_or_never().is_none());
+        answer.send(1).unwrap();
+
+        let replies = [in_flight, second.await, third.await];
+        assert_eq!(futures::future::join_all(replies).await, [Ok(1), Ok(2), Ok(2)]);
+    }
+}

@@ -2,10 +2,13 @@
 
 use std::assert_matches;
 
+use futures::future::try_join_all;
 use leasehold::register::{RegisterEvent, RegisterMapStream};
 use leasehold::{Coordinator, ErrorKind};
-use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::backend::{KeyKind, KeyPath, RegisterReport};
 use leasehold_core::config::Namespace;
+use leasehold_fixtures::reports::changes_under;
+use tokio::sync::mpsc;
 use zookeeper_client::{Acl, Acls, AuthId, Permission};
 
 use crate::fixture::*;
@@ -46,6 +49,43 @@ async fn many_registers_are_read_in_batches_even_by_a_read_only_client() {
         // A stalled machine can make the client reconnect and start over.
         assert!(requests.len() < 800, "{} requests", requests.len());
     }
+}
+
+#[tokio::test]
+async fn the_streams_of_a_session_share_their_listings() {
+    const STREAMS: usize = 50;
+    let server = server().await;
+    let ns = namespace();
+    let log = RequestLog::start(server.endpoint()).await;
+    let session = open(&log.endpoint, &ns).await;
+    let prefixes: Vec<_> = (0..STREAMS).map(|number| format!("{number}-")).collect();
+    for prefix in &prefixes {
+        session.write(&register(&ns, &format!("{prefix}a")), write("value")).await.unwrap();
+    }
+    log.take();
+
+    // In a single task, the calls start together even on a busy machine.
+    let (sender, mut reports) = mpsc::unbounded_channel();
+    let follow = async |prefix: &String| {
+        let mut report = |report| _ = sender.send(report);
+        session.follow_registers(changes_under(prefix), &mut report).await
+    };
+    let mut first_reports = Vec::new();
+    let started = async {
+        while first_reports.len() < STREAMS {
+            reports.recv_many(&mut first_reports, STREAMS).await;
+        }
+    };
+    tokio::select! {
+        ended = try_join_all(prefixes.iter().map(follow)) => panic!("{ended:?}"),
+        () = soon(started) => {}
+    }
+
+    for report in first_reports {
+        assert_matches!(report, RegisterReport::All(registers) if registers.len() == 1);
+    }
+    let listings = log.take().into_iter().filter(|request| *request == Request::GetChildren).count();
+    assert!(listings < STREAMS / 5, "{listings} listings");
 }
 
 #[tokio::test]
