@@ -7,8 +7,8 @@
 //! {"kind":"end","count":2}
 //! ```
 //!
-//! A value is in Base64 if it isn't UTF-8, or if its escaped text would be longer. The core's
-//! `recipes/transfer/item.rs` defines the value of each kind.
+//! A value is in Base64 if it isn't UTF-8, or if escaping would more than double its size. The
+//! core's `recipes/transfer/item.rs` defines the value of each kind.
 
 use std::collections::HashSet;
 
@@ -61,11 +61,11 @@ pub(crate) fn item_line(item: &Item) -> String {
     let kind = cli_name(item.kind());
     let name = json_text(&json!(item.name()));
     let text = str::from_utf8(item.value()).map(|text| json_text(&json!(text)));
-    let base64 = format!("\"{}\"", BASE64_STANDARD.encode(item.value()));
+    let max_text_len = 2 * item.value().len() + "\"\"".len();
 
     let value = match text {
-        Ok(text) if text.len() <= base64.len() => format!("\"value\":{text}"),
-        Ok(_) | Err(_) => format!("\"base64\":{base64}"),
+        Ok(text) if text.len() <= max_text_len => format!("\"value\":{text}"),
+        Ok(_) | Err(_) => format!("\"base64\":\"{}\"", BASE64_STANDARD.encode(item.value())),
     };
     format!("{{\"kind\":\"{kind}\",\"name\":{name},{value}}}\n")
 }

@@ -250,7 +250,7 @@ async fn an_export_warns_if_redis_may_evict_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_is_exported_in_base64_if_that_is_shorter() {
+async fn a_value_is_exported_in_base64_if_its_text_would_be_much_longer() {
     let (_directory, url) = &database();
     let escaped = r#"{"kind":"register","name":"zeros","value":"\u0000\u0000\u0000"}"#;
 
