@@ -67,10 +67,11 @@ pub(crate) fn describe(contender: &ContenderInfo) -> String {
     format!("{host} pid {pid}{purpose}")
 }
 
-/// The columns that a table only has if some contender needs them.
+/// The columns that a table only has if they are needed.
 #[derive(Clone, Copy)]
 struct OptionalColumns {
     claims: bool,
+    entries: bool,
     values: bool,
 }
 
@@ -80,7 +81,10 @@ fn column_headers(columns: OptionalColumns) -> Vec<String> {
     if columns.claims {
         headers.extend(["STATE", "CLAIMS"]);
     }
-    headers.extend(["HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "ENTRY"]);
+    headers.extend(["HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN"]);
+    if columns.entries {
+        headers.push("ENTRY");
+    }
     if columns.values {
         headers.push("VALUE");
     }
@@ -104,7 +108,10 @@ fn row(position: usize, contender: &ContenderInfo, columns: OptionalColumns) -> 
         None => row.extend(["?".to_owned(), "?".to_owned(), "?".to_owned()]),
     }
 
-    row.extend([mode(contender.mode), contender.fencing_token.to_string(), contender.entry.to_string()]);
+    row.extend([mode(contender.mode), contender.fencing_token.to_string()]);
+    if columns.entries {
+        row.push(contender.entry.to_string());
+    }
     if columns.values {
         row.push(value_cell(contender));
     }
@@ -199,8 +206,18 @@ pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInf
 }
 
 pub(crate) fn table(contenders: &[ContenderInfo]) -> String {
+    table_with(contenders, true)
+}
+
+/// Like [`table`], but without the entries' IDs, for a screen that cuts off long lines.
+pub(crate) fn narrow_table(contenders: &[ContenderInfo]) -> String {
+    table_with(contenders, false)
+}
+
+fn table_with(contenders: &[ContenderInfo], entries: bool) -> String {
     let columns = OptionalColumns {
         claims: contenders.iter().any(|contender| claims(contender).is_some()),
+        entries,
         values: contenders.iter().any(|contender| !value(contender).is_empty()),
     };
 

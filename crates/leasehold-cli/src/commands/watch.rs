@@ -122,7 +122,7 @@ fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue)
 
     let now = format_timestamp(SystemTime::now());
     if !contenders.is_empty() {
-        format!("{} {} at {now}\n{}", kind.cli_name(), quoted(name), contender::table(contenders))
+        format!("{} {} at {now}\n{}", kind.cli_name(), quoted(name), contender::narrow_table(contenders))
     } else if arguments.recipe.is_some() {
         format!("{} {} at {now}\nno holder or waiter\n", kind.cli_name(), quoted(name))
     } else {

@@ -367,7 +367,7 @@ async fn force_release_prompts_for_confirmation() {
 async fn watch_shows_live_queue_updates() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
-    shell.type_line("stty cols 200; leasehold watch a");
+    shell.type_line("leasehold watch a");
     shell.expect("no holder or waiter");
     let (mut first, _) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
     shell.expect("backup");
