@@ -6,7 +6,8 @@
 //!    registers. An event only marks its register as *dirty*, and the dirty registers are read
 //!    together. One read follows another on a single client, so no register goes back in time.
 //! 2. A regular *check* compares the names if the directory's `pzxid` has moved. Nothing sums up
-//!    the children's versions, so it only compares a [slice](CHECK_BUDGET) of those, in rotation.
+//!    the children's versions, so another compares a [slice](CHECK_BUDGET) of those, in rotation.
+//!    That one has its own timer, since all streams at once would hold up the session's requests.
 //! 3. The server sends an event before any reply that shows the change. If a check finds a
 //!    difference in a register that isn't dirty afterwards, we have therefore missed its event.
 //! 4. After a missed event or a disconnection, we return, and the engine starts over.
@@ -23,14 +24,14 @@ use leasehold_core::backend::{
     check_interval, collect_yielding, poll_registers, read_registers,
 };
 use tokio::task::coop::consume_budget;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 use zookeeper_client::{Error, Stat};
 
 use super::Registers;
 use super::directory_watch::DirectoryWatch;
 use super::layout::{RegisterNode, kind_directory};
+use crate::connection::Request;
 use crate::connection::polled_nodes::MAX_VALUE_BYTES;
-use crate::connection::{Connection, Request};
 use crate::layout::listing::as_unsigned;
 
 const WHAT: &str = "reading registers";
@@ -75,7 +76,6 @@ impl<'a> FollowedNames<'a> {
         let mut feed = Feed {
             names: self,
             session,
-            connection,
             watch,
             known: BTreeMap::new(),
             dirty: listing.registers,
@@ -155,7 +155,6 @@ impl Known {
 struct Feed<'a> {
     names: FollowedNames<'a>,
     session: &'a dyn Session,
-    connection: &'a Connection,
     watch: DirectoryWatch,
     known: BTreeMap<KeyPath, Known>,
     dirty: BTreeSet<KeyPath>,
@@ -169,15 +168,22 @@ impl Feed<'_> {
         report(RegisterReport::All(self.read_dirty().await?));
 
         let interval = check_interval(self.session.ttl(), 0);
-        let listings = &self.names.registers.listings;
-        let mut due = listings.next_check(interval);
+        let Registers { connection, listings, .. } = self.names.registers;
+        let mut names_due = listings.next_check(interval);
+        let mut versions_due = Instant::now() + interval;
         loop {
             let mut differing = Vec::new();
             tokio::select! {
                 biased;
-                () = sleep_until(due) => {
-                    differing = self.check().await?;
-                    due = listings.next_check(interval);
+                () = sleep_until(names_due) => {
+                    let request = connection.request(WHAT)?;
+                    differing = request.run(self.check_names(&request)).await?;
+                    names_due = listings.next_check(interval);
+                }
+                () = sleep_until(versions_due) => {
+                    let request = connection.request(WHAT)?;
+                    differing = request.run(self.check_versions(&request)).await?;
+                    versions_due = Instant::now() + interval;
                 }
                 event = self.watch.next() => {
                     let Some(node) = event else { return Ok(()) };
@@ -212,18 +218,7 @@ impl Feed<'_> {
         Ok(reads)
     }
 
-    /// Returns some of the registers that differ from what we last read.
-    async fn check(&mut self) -> Result<Vec<KeyPath>, BackendError> {
-        let connection = self.connection;
-        let request = connection.request(WHAT)?;
-        let check = async {
-            let names = self.check_names(&request).await?;
-            let versions = self.check_versions(&request).await?;
-            Ok([names, versions].concat())
-        };
-        request.run(check).await
-    }
-
+    /// Returns the registers that were created or deleted since we last read them.
     async fn check_names(&mut self, request: &Request<'_>) -> Result<Vec<KeyPath>, BackendError> {
         let stat = request.read(request.client().check_stat(&self.names.directory)).await?;
         if stat.map_or(0, |stat| stat.pzxid) == self.listed_zxid {
@@ -243,6 +238,7 @@ impl Feed<'_> {
         Ok(collect_yielding(registers).await)
     }
 
+    /// Returns the registers in the next slice that differ from what we last read.
     async fn check_versions(&mut self, request: &Request<'_>) -> Result<Vec<KeyPath>, BackendError> {
         let (large, small): (Vec<_>, Vec<_>) =
             self.next_slice().into_iter().partition(|(_, known)| known.is_large());

@@ -6,7 +6,7 @@
 //!
 //! 1. A caller only uses a [listing that was sent after it arrived](SharedRequest), and through its
 //!    own client. The listing therefore follows the caller's watch and its earlier requests.
-//! 2. All streams run their checks at the same times, so a round takes about two listings.
+//! 2. All streams check their names at the same times, so a round takes about two listings.
 //! 3. The names are sorted by a separate task, which ends when the last caller is dropped. If the
 //!    callers did it in turns, a thousand of them would keep the driver as busy as a single sort.
 
@@ -55,7 +55,7 @@ impl SharedListings {
         Self { directories: Mutex::default(), created: Instant::now() }
     }
 
-    /// Returns the next time at which the session's streams run their checks.
+    /// Returns the next time at which the session's streams check their names.
     pub(super) fn next_check(&self, interval: Duration) -> Instant {
         let rounds = self.created.elapsed().div_duration_f64(interval).floor();
         self.created + interval.mul_f64(rounds + 1.0)
