@@ -5,44 +5,64 @@
 //! 1. The *pages* divide the prefix into ranges without gaps. Each has the digest of the listing
 //!    that its stamps came from, so an unchanged digest proves that they are still right.
 //! 2. The ranges stay the same from one poll to the next, so a creation or a deletion only affects
-//!    one page. They are drawn again once a page has outgrown a request, or fewer would do.
-//! 3. A failed or dropped refresh loses the changes that it has found, so the index must then be
+//!    one page. They are drawn again once a page has doubled, or a page's worth of keys has gone.
+//! 3. Pages are smaller on a link that couldn't carry a full one in time.
+//! 4. A failed or dropped refresh loses the changes that it has found, so the index must then be
 //!    dropped too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::Bound::{Excluded, Included};
+use std::time::Duration;
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::register_feed::Followed;
 use crate::contract::register_scan::just_below;
 use crate::contract::register_stamps::{RegisterStamp, StampListing, StampRange, StampSource};
+use crate::engine::page_sizer::PageSizer;
 
 /// The number of keys with which a page starts.
 const PAGE_SIZE: usize = 1000;
 
-/// The size at which a page has outgrown a request.
-const MAX_PAGE_SIZE: usize = 2 * PAGE_SIZE;
+/// The size of the first request, which measures the link.
+const SAMPLE_SIZE: usize = 64;
 
 struct Page {
     /// The end of the range, which starts after that of the previous page.
     last: Vec<u8>,
     digest: String,
+    /// The size at which the page has outgrown a request.
+    limit: usize,
 }
 
 pub(super) struct StampIndex<'a> {
     source: &'a dyn StampSource,
     followed: Followed<'a>,
+    sizer: PageSizer,
     pages: Vec<Page>,
+    /// The number of keys when the pages were drawn.
+    drawn_len: usize,
     stamps: BTreeMap<Vec<u8>, RegisterStamp>,
     /// The registers that the current refresh has found to differ.
     changed: BTreeSet<KeyPath>,
 }
 
 impl<'a> StampIndex<'a> {
-    pub(super) fn new(source: &'a dyn StampSource, followed: Followed<'a>) -> Self {
-        Self { source, followed, pages: Vec::new(), stamps: BTreeMap::new(), changed: BTreeSet::new() }
+    pub(super) fn new(
+        source: &'a dyn StampSource,
+        followed: Followed<'a>,
+        request_timeout: Duration,
+    ) -> Self {
+        Self {
+            source,
+            followed,
+            sizer: PageSizer::new(SAMPLE_SIZE, PAGE_SIZE, request_timeout),
+            pages: Vec::new(),
+            drawn_len: 0,
+            stamps: BTreeMap::new(),
+            changed: BTreeSet::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -57,7 +77,7 @@ impl<'a> StampIndex<'a> {
     /// Returns the registers that were created, written or deleted since the last call.
     pub(super) async fn refresh(&mut self) -> Result<BTreeSet<KeyPath>, BackendError> {
         let is_complete = !self.pages.is_empty() && self.compare_pages().await?;
-        let has_spare_pages = self.pages.len() > self.len() / PAGE_SIZE + 1;
+        let has_spare_pages = self.len() + PAGE_SIZE <= self.drawn_len;
         if !is_complete || has_spare_pages {
             self.draw_pages().await?;
         }
@@ -68,10 +88,10 @@ impl<'a> StampIndex<'a> {
     async fn compare_pages(&mut self) -> Result<bool, BackendError> {
         let mut is_complete = true;
         let mut after = just_below(self.followed.prefix);
-        for Page { last, mut digest } in mem::take(&mut self.pages) {
-            match self.list(&after, &last, MAX_PAGE_SIZE, &digest).await? {
+        for Page { last, mut digest, limit } in mem::take(&mut self.pages) {
+            match self.list(&after, &last, limit, &digest).await? {
                 None => {}
-                Some(listing) if listing.stamps.len() >= MAX_PAGE_SIZE => is_complete = false,
+                Some(listing) if listing.stamps.len() >= limit => is_complete = false,
                 Some(listing) => {
                     self.replace(&after, &last, listing.stamps);
                     digest = listing.digest;
@@ -79,7 +99,7 @@ impl<'a> StampIndex<'a> {
             }
 
             after.clone_from(&last);
-            self.pages.push(Page { last, digest });
+            self.pages.push(Page { last, digest, limit });
         }
         Ok(is_complete)
     }
@@ -92,18 +112,36 @@ impl<'a> StampIndex<'a> {
         self.pages.clear();
         let mut after = just_below(self.followed.prefix);
         while after < end {
-            let StampListing { stamps, digest } =
-                self.list(&after, &end, PAGE_SIZE, "").await?.unwrap_or_default();
-            let last = stamps.get(PAGE_SIZE - 1).map_or(&end, |(key, _)| key).clone();
+            let size = self.sizer.start_page();
+            let StampListing { stamps, digest } = match self.list(&after, &end, size, "").await {
+                Ok(listing) => listing.unwrap_or_default(),
+                Err(error) => {
+                    self.sizer.record_failure(error)?;
+                    continue;
+                }
+            };
+
+            let mut last = end.clone();
+            if let Some((key, _)) = stamps.get(size - 1) {
+                last.clone_from(key);
+                self.sizer.record_page(size, stamps.iter().map(|(key, _)| key.len()).sum());
+            }
+            // A page of the sample's size would cost every poll a request.
+            let was_sample = self.pages.is_empty() && size == SAMPLE_SIZE;
+            if was_sample && self.sizer.start_page() > size {
+                continue;
+            }
 
             match self.pages.last_mut() {
                 // An empty range doesn't change the digest of the page that it joins.
                 Some(previous) if stamps.is_empty() => previous.last.clone_from(&last),
-                _ => self.pages.push(Page { last: last.clone(), digest }),
+                _ => self.pages.push(Page { last: last.clone(), digest, limit: 2 * size }),
             }
             self.replace(&after, &last, stamps);
             after = last;
         }
+
+        self.drawn_len = self.len();
         Ok(())
     }
 

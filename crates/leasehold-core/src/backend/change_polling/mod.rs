@@ -50,18 +50,19 @@ pub async fn poll_changed_registers(
     }
 
     session.liveness().check_alive("watching registers")?;
-    let mut index = StampIndex::new(source, followed);
+    let mut index = StampIndex::new(source, followed, session.request_timeout());
     let mut dirty = index.refresh().await?;
 
     let generation = source.generation();
     let reread_at = Instant::now() + REREAD_INTERVAL;
-    let mut into_report: fn(_) -> _ = RegisterReport::All;
+    let mut is_first = true;
     loop {
         let reads = read_registers(session, dirty).await?;
         let unsettled = unsettled(&index, &reads).await;
-        let pause = pause_after(index.len(), &reads, session.ttl());
-        report(into_report(reads));
-        into_report = RegisterReport::Partial;
+        // The first download won't be repeated, so its size doesn't lengthen the pause.
+        let pause = pause_after(index.len(), if is_first { &[] } else { &reads }, session.ttl());
+        report(if is_first { RegisterReport::All(reads) } else { RegisterReport::Partial(reads) });
+        is_first = false;
 
         sleep(pause).await;
         session.liveness().check_alive("watching registers")?;

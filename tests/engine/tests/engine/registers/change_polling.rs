@@ -11,7 +11,8 @@ use std::time::Duration;
 use leasehold::config::Namespace;
 use leasehold::memory::MemoryService;
 use leasehold_core::backend::{
-    BackendError, RegisterStamp, Session, StampListing, StampRange, StampSource, poll_changed_registers,
+    BackendError, BackendErrorKind, RegisterStamp, Session, StampListing, StampRange, StampSource,
+    poll_changed_registers,
 };
 use leasehold_fixtures::contract::{register, write, written};
 use leasehold_fixtures::reports::{Reports, changes_under};
@@ -26,6 +27,8 @@ struct Stamps {
     namespace: Namespace,
     stamps: Mutex<BTreeMap<Vec<u8>, RegisterStamp>>,
     generation: AtomicU64,
+    /// The most stamps that arrive in time.
+    max_reply: usize,
     /// The number of stamps in each reply.
     replies: Mutex<Vec<usize>>,
 }
@@ -47,7 +50,12 @@ impl StampSource for Stamps {
 
         let digest = format!("{stamps:?}");
         let listing = (digest != range.known_digest).then_some(StampListing { stamps, digest });
-        self.replies.lock().unwrap().push(listing.as_ref().map_or(0, |listing| listing.stamps.len()));
+        let count = listing.as_ref().map_or(0, |listing| listing.stamps.len());
+        if count > self.max_reply {
+            return Err(BackendError::new(BackendErrorKind::Indeterminate, "no reply"));
+        }
+
+        self.replies.lock().unwrap().push(count);
         Ok(listing)
     }
 }
@@ -55,6 +63,10 @@ impl StampSource for Stamps {
 impl Stamps {
     /// Creates `count` registers, and follows them up to the first report.
     async fn follow(count: usize) -> (Arc<Self>, Reports) {
+        Self::follow_with_limit(count, usize::MAX).await
+    }
+
+    async fn follow_with_limit(count: usize, max_reply: usize) -> (Arc<Self>, Reports) {
         let (service, []) = setup().await;
         let source = Arc::new(Self {
             session: raw_session(&service.backend(), TTL).await,
@@ -62,6 +74,7 @@ impl Stamps {
             namespace: Namespace::default(),
             stamps: Mutex::default(),
             generation: AtomicU64::new(0),
+            max_reply,
             replies: Mutex::default(),
         });
         for number in 0..count {
@@ -158,6 +171,16 @@ async fn the_pages_follow_a_prefix_that_grows_and_shrinks() {
     }
     assert_eq!(reports.next().await.unwrap().len(), 2_495);
     assert_eq!(source.idle_requests(&mut reports).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_that_never_arrive_are_split_and_stay_split() {
+    let (source, mut reports) = Stamps::follow_with_limit(1_000, 300).await;
+    assert!(source.idle_requests(&mut reports).await > 3);
+
+    source.write("a0500", "new").await;
+
+    assert_eq!(reports.next().await.unwrap(), ["a0500=new"]);
 }
 
 #[tokio::test(start_paused = true)]
