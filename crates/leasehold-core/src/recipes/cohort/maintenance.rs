@@ -48,9 +48,7 @@ impl CohortMaintenance {
                         let _ = turn.is_held();
                     }
 
-                    // Wait, so that the next `try_lock` does not run into this entry. An
-                    // unconfirmed release continues in the background.
-                    let _ = entry.release().await;
+                    release(entry).await;
                 }
                 MaintenanceAction::Hold { entry, idle } => {
                     let engine = shared.mutex.key().coordinator().engine().clone();
@@ -110,6 +108,13 @@ impl Drop for CohortMaintenance {
     }
 }
 
+/// Releases an entry so that neither the cohort's next waiter nor any `try_lock` of the coordinator
+/// runs into it. An unconfirmed release continues in the background.
+async fn release(entry: HeldGuard) {
+    entry.held().state().mark_leaving();
+    let _ = entry.release().await;
+}
+
 /// Acquires an entry. Stops early if no waiter wants the entry any more.
 async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     let (operation, timeout) =
@@ -135,8 +140,7 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     let (dismissed, answer) = match acquired {
         Ok(Some(entry)) => {
             if let Some(entry) = shared.on_granted(entry, only_if_free) {
-                // Wait, so later waiters do not find this entry.
-                let _ = entry.release().await;
+                release(entry).await;
             }
             return;
         }

@@ -19,6 +19,8 @@
 //!    which case it never allows them again.
 //! 3. The guard of a lost turn can outlive its tenure. Turns and entries are compared by identity,
 //!    because a service that was restored from a backup issues the same tokens again.
+//! 4. A waiter can be dropped while its turn is on the way. The sender then ends that turn, so a
+//!    `try_lock` waits for the next one instead of finding the lock busy.
 
 use std::collections::BTreeMap;
 
@@ -130,14 +132,14 @@ impl CohortState {
         if let Some(tenure) = &mut self.tenure {
             let is_free = tenure.turn.is_none() && !tenure.contended && self.waiting.is_empty();
             if is_free && tenure.allows_next_turn(&self.cohort, Instant::now()) {
-                return TurnRequestOutcome::Turn(tenure.begin_turn(&self.cohort));
+                return TurnRequestOutcome::Turn(tenure.begin_turn(&self.cohort, None));
             }
 
             // Waiters are notified of a shutdown only once, so reject later callers here.
             if tenure.is_shut_down() {
                 return TurnRequestOutcome::Closed;
             }
-            if only_if_free && tenure.turn.is_some() && tenure.is_held() {
+            if only_if_free && tenure.turn.is_some() && !tenure.is_abandoned && tenure.is_held() {
                 return TurnRequestOutcome::Busy;
             }
 
@@ -164,6 +166,12 @@ impl CohortState {
     }
 
     pub(super) fn remove_waiter(&mut self, place: u64) -> RemovedWaiter {
+        if let Some(tenure) = &mut self.tenure
+            && tenure.sent_to == Some(place)
+        {
+            tenure.is_abandoned = true;
+        }
+
         let waiter = self.waiting.remove(&place);
         RemovedWaiter { waiter, wake: self.waiting.is_empty() && self.tenure.is_none() }
     }
@@ -187,7 +195,9 @@ impl CohortState {
 
         let tenure = self.tenure.insert(Tenure::new(entry, &self.cohort));
         match self.waiting.pop_first() {
-            Some((_, waiter)) => HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort)),
+            Some((place, waiter)) => {
+                HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort, Some(place)))
+            }
             None => self.end_tenure(),
         }
     }
@@ -207,8 +217,8 @@ impl CohortState {
             return self.end_tenure();
         }
 
-        if let Some((_, waiter)) = self.waiting.pop_first() {
-            return HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort));
+        if let Some((place, waiter)) = self.waiting.pop_first() {
+            return HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort, Some(place)));
         }
 
         if self.cohort.linger.is_zero() || tenure.contended {

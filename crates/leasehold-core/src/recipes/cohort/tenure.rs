@@ -25,6 +25,10 @@ pub(super) struct Tenure {
     pub(super) entry: HeldGuard,
     /// The hold of the current turn.
     pub(super) turn: Option<Held>,
+    /// The place of the waiter that the current turn was sent to, if any.
+    pub(super) sent_to: Option<u64>,
+    /// `true` if that waiter has been dropped, so the turn is about to end.
+    pub(super) is_abandoned: bool,
     /// The number of turns started so far.
     pub(super) turns: u32,
     /// The number of turns taken before the limits were last reset.
@@ -47,6 +51,8 @@ impl Tenure {
         Self {
             entry,
             turn: None,
+            sent_to: None,
+            is_abandoned: false,
             turns: 0,
             uncounted: 0,
             deadline: deadline_after(now, cohort.max_time),
@@ -79,7 +85,7 @@ impl Tenure {
         self.entry.coordinator().engine().draining.is_cancelled()
     }
 
-    pub(super) fn begin_turn(&mut self, cohort: &CohortConfig) -> Held {
+    pub(super) fn begin_turn(&mut self, cohort: &CohortConfig, sent_to: Option<u64>) -> Held {
         if self.uncontended {
             self.uncontended = false;
             self.uncounted = self.turns;
@@ -92,6 +98,8 @@ impl Tenure {
         let turn = self.entry.held().new_turn(self.turns);
         self.turns += 1;
         self.turn = Some(turn.clone());
+        self.sent_to = sent_to;
+        self.is_abandoned = false;
         turn
     }
 

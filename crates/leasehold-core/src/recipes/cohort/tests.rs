@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::state::HandoffAction;
 use super::{CohortConfig, CohortMutex};
 use crate::client::coordinator::Coordinator;
 use crate::contract::loss::LossReason;
@@ -66,6 +68,25 @@ async fn waiting_tasks_acquire_in_fifo_order() {
         let (requester, token) = order.recv().await.unwrap();
         assert_eq!((requester, token.order(), token.sub_order()), (number, entry, number + 1));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_on_its_way_to_a_dropped_waiter_does_not_make_the_lock_busy() {
+    let (_fake, _, mutex) = setup(CohortConfig::new()).await;
+    let first = mutex.lock().await.unwrap();
+    let mut waiter = Box::pin(mutex.lock());
+    assert!(waiter.as_mut().now_or_never().is_none());
+
+    // Act as another thread that has chosen the waiter, but not sent the turn yet.
+    let action = mutex.shared.state.lock().on_turn_ended(&first.inner.into_unused_hold(), true);
+    let HandoffAction::GrantTurn(_, turn) = action else { panic!("the waiter is next") };
+    drop(waiter);
+    let mut attempt = Box::pin(mutex.try_lock());
+    assert!(attempt.as_mut().now_or_never().is_none());
+    drop(mutex.shared.on_turn_ended(&turn));
+
+    let _guard = attempt.await.unwrap();
+    assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
 }
 
 #[tokio::test(start_paused = true)]
