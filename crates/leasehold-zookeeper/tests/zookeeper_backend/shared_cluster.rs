@@ -205,9 +205,10 @@ async fn force_release_on_a_shared_path_removes_holders_but_not_data() {
         }
 
         let operator = app.admin().layout(layout);
-        for expected in [Released::ByForce, Released::WasFree] {
-            assert_eq!(operator.force_release(Recipe::Mutex, &path, "ops").await.unwrap(), expected);
-        }
+        assert_eq!(operator.force_release(Recipe::Mutex, &path, "ops").await.unwrap(), Released::ByForce);
+        // Any of the remaining nodes could be another recipe's holder.
+        let error = operator.force_release(Recipe::Mutex, &path, "ops").await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
 
         let mut left = ops.list_children(&path).await.unwrap();
         left.sort();
