@@ -20,6 +20,9 @@
 //! 5. An idle limiter returns to its initial size, because the service may be slower by now.
 //! 6. A waiter fails once its lane has gone a whole request timeout without a reply. A backlog
 //!    therefore only delays a call, whereas an outage makes it fail after at most two timeouts.
+//! 7. [Load shedding](super::overload) depends on these rules. A request that queues here counts as
+//!    a sign of overload, and [`Limiter::can_grow`] helps decide whether its reply is late. Run the
+//!    engine's `shedding` tests with `LEASEHOLD_NIGHTLY=1` after changing them.
 
 use std::time::Duration;
 
@@ -131,6 +134,8 @@ impl ConcurrencyLimiter {
 
     /// Returns `true` if replies with this latency add slots, so that waiters will soon get
     /// through.
+    ///
+    /// This helps decide whether a reply counts as late for [load shedding](super::overload).
     pub(crate) fn can_grow(&self, latency: Duration) -> bool {
         latency < self.fast_latency && self.state.lock().size < self.max_size
     }

@@ -108,6 +108,7 @@ pub(super) fn acquisition_ended(
             AcquireOutcome::Cancelled => {
                 debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled")
             }
+            AcquireOutcome::Shed => debug!(target: TARGET, lock, kind, backend, attempt, waited, "shed"),
             _ => debug!(target: TARGET, lock, kind, backend, attempt, waited, "busy"),
         }),
     }
@@ -378,6 +379,11 @@ pub(super) fn shedding_started(origin: Origin, cap: usize, patience: Duration) {
     origin
         .delivery
         .deliver(&EVENTS, move || warn!(target: TARGET, backend, cap, patience, "shedding started"));
+}
+
+pub(super) fn calls_shed(origin: Origin, count: u64) {
+    let backend = origin.backend;
+    origin.delivery.deliver(&EVENTS, move || warn!(target: TARGET, backend, count, "calls shed"));
 }
 
 pub(super) fn shedding_stopped(origin: Origin) {

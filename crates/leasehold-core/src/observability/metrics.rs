@@ -127,7 +127,7 @@ pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
         AcquireOutcome::Contended => "contended",
         AcquireOutcome::TimedOut => "timed_out",
         AcquireOutcome::Cancelled => "cancelled",
-        AcquireOutcome::Failed => "failed",
+        AcquireOutcome::Shed | AcquireOutcome::Failed => "failed",
     };
 
     let labels = [("backend", reporter.backend()), ("kind", reporter.kind), ("outcome", name)];

@@ -163,6 +163,8 @@ pub(crate) enum AcquireOutcome {
     TimedOut,
     /// The caller dropped the future, or the coordinator was shut down.
     Cancelled,
+    /// The caller timed out while load shedding kept its request back.
+    Shed,
     Failed,
 }
 

@@ -109,6 +109,8 @@ pub(super) fn renewal_late(_: Origin, _: &dyn Session, _: Duration) {}
 
 pub(super) fn shedding_started(_: Origin, _: usize, _: Duration) {}
 
+pub(super) fn calls_shed(_: Origin, _: u64) {}
+
 pub(super) fn shedding_stopped(_: Origin) {}
 
 #[cfg(feature = "signal")]

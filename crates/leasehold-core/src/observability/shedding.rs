@@ -16,6 +16,11 @@ pub(crate) fn shedding_started(origin: Origin, cap: usize, patience: Duration) -
     SheddingReport { origin, _gauge: metrics::track_shedding(origin) }
 }
 
+/// Reports how many calls have been shed since the last such report.
+pub(crate) fn calls_shed(origin: Origin, count: u64) {
+    events::calls_shed(origin, count);
+}
+
 impl Drop for SheddingReport {
     fn drop(&mut self) {
         events::shedding_stopped(self.origin);

@@ -14,7 +14,7 @@ use crate::fixture::TestService;
 const GAUGE: &str = r#"leasehold_shedding_coordinators{backend="memory"}"#;
 const SHED_CALLS: &str = r#"leasehold_shed_calls_total{backend="memory"}"#;
 
-/// Offers three times the service's capacity for 5 s, and returns how many calls were shed.
+/// Offers three times the service's capacity for 25 s, and returns how many calls were shed.
 async fn overload(test_service: &TestService, coordinator: &Coordinator) -> usize {
     let idle_at = Mutex::new(Instant::now());
     test_service.service.on_call(move |call| {
@@ -27,7 +27,7 @@ async fn overload(test_service: &TestService, coordinator: &Coordinator) -> usiz
     });
 
     let mut calls = JoinSet::new();
-    for index in 0..500 {
+    for index in 0..2500 {
         let mutex = coordinator.mutex(index.to_string());
         calls.spawn(async move { mutex.try_lock_for(Duration::from_millis(500)).await.err() });
         sleep(Duration::from_millis(10)).await;
@@ -53,16 +53,37 @@ async fn a_cap_is_reported_until_it_is_lifted_even_if_the_calls_stop() {
     assert_eq!(test_service.trace.events("shedding stopped").len(), 1);
 }
 
+/// Returns the counts of the `calls shed` events.
+fn logged_counts(test_service: &TestService) -> Vec<usize> {
+    let events = test_service.trace.events("calls shed");
+    events.iter().map(|event| event.fields["count"].parse().unwrap()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn shed_calls_are_logged_as_a_periodic_count() {
+    let test_service = TestService::new();
+    let coordinator = test_service.coordinator().await;
+
+    let shed = overload(&test_service, &coordinator).await;
+    sleep(Duration::from_secs(60)).await;
+
+    let counts = logged_counts(&test_service);
+    assert_eq!((counts.len(), counts.iter().sum()), (3, shed), "{counts:?}");
+    assert_eq!(test_service.trace.events("shed").len(), shed);
+    assert!(test_service.trace.events("failed").iter().all(|event| !event.fields["error"].contains("shed")));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_the_report() {
     let test_service = TestService::new();
     let coordinator = test_service.coordinator().await;
-    overload(&test_service, &coordinator).await;
+    let shed = overload(&test_service, &coordinator).await;
 
     coordinator.shutdown(Duration::from_secs(1)).await.unwrap();
 
     assert_eq!(test_service.metrics.value(GAUGE), 0.0);
     assert_eq!(test_service.trace.events("shedding stopped").len(), 1);
+    assert_eq!(logged_counts(&test_service).iter().sum::<usize>(), shed);
 }
 
 #[tokio::test(start_paused = true)]

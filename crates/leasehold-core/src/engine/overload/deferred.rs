@@ -17,6 +17,9 @@ use super::Patience;
 use super::controller::Controller;
 use crate::contract::key_path::KeyPath;
 
+/// A call has time if this many average round trips fit before its deadline.
+const MIN_ROUND_TRIPS_LEFT: u32 = 2;
+
 /// A call that wants to enqueue.
 pub(super) struct Call {
     pub(super) path: KeyPath,
@@ -31,7 +34,7 @@ impl Call {
             Patience::Until(deadline) => deadline,
             Patience::Unknown | Patience::Exempt => self.since + controller.patience(),
         };
-        controller.latency().is_none_or(|latency| Instant::now() + latency * 2 <= deadline)
+        controller.latency().is_none_or(|latency| Instant::now() + latency * MIN_ROUND_TRIPS_LEFT <= deadline)
     }
 
     fn is_known_to_be_out_of_time(&self, controller: &Controller) -> bool {

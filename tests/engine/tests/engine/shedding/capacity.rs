@@ -1,5 +1,7 @@
 //! The share of an overloaded service's capacity that goes into successful calls.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use leasehold::ErrorKind;
 use tokio::time::sleep;
@@ -50,6 +52,29 @@ async fn timed_cache_misses_use_the_whole_capacity() {
 #[tokio::test(start_paused = true)]
 async fn dropped_cache_misses_use_the_whole_capacity() {
     assert_stays_useful(Call::DroppedFlight(LIMIT)).await;
+}
+
+/// The guide quotes these figures.
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_again_within_eight_seconds() {
+    let model = Model::with_capacity(100);
+    let load = Load::new(Call::Timed(LIMIT), 200, secs(11));
+
+    let outcomes = load.start(&model.connect().await).await.unwrap();
+
+    let per_second = outcomes.during(secs(8)..).successes() / 3;
+    assert!(per_second >= 90, "{per_second} of 100");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cap_follows_a_falling_capacity() {
+    let model = Model::new(|time| if time < secs(10) { 100 } else { 30 }, |_, _| Duration::ZERO);
+    let load = Load::new(Call::Timed(LIMIT), 200, secs(18));
+
+    let outcomes = load.start(&model.connect().await).await.unwrap();
+
+    let per_second = outcomes.during(secs(14)..).successes() / 4;
+    assert!(per_second >= 25, "{per_second} of 30");
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,6 +31,18 @@ async fn cancelled_calls_do_not_harm_the_others() {
     assert_eq!(others.during(secs(1)..).failures(), 0);
 }
 
+/// Every reply takes over twice as long as the few impatient callers wait.
+#[tokio::test(start_paused = true)]
+async fn a_few_impatient_callers_do_not_harm_the_others() {
+    let model = Model::with_latency(|_, _| millis(50));
+    let coordinator = model.connect().await;
+
+    Load::new(Call::Dropped(millis(20)), 10, secs(4)).start(&coordinator);
+    let others = Load::new(Call::Dropped(millis(70)), 200, secs(4)).start(&coordinator).await.unwrap();
+
+    assert_eq!(others.failures(), 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn cancelled_batches_do_not_harm_the_others() {
     let models = [
@@ -80,6 +92,19 @@ async fn an_uneven_latency_does_not_harm_the_patient_callers() {
             assert_eq!(others.start(&coordinator).await.unwrap().failures(), 0, "at a scale of {scale}");
         }
     }
+}
+
+/// Two in five calls fail in any case, because their replies take slightly too long.
+#[tokio::test(start_paused = true)]
+async fn slow_spells_within_twice_the_timeout_fail_no_other_call() {
+    let successes = async |shed_load| {
+        let model = Model::with_latency(|time, _| millis(if time.as_secs() % 5 < 3 { 200 } else { 600 }));
+        let coordinator = model.builder().shed_load(shed_load).connect().await.unwrap();
+        let load = Load::new(Call::Timed(LIMIT), 30, few_or_all(secs(20), secs(120)));
+        load.start(&coordinator).await.unwrap().successes()
+    };
+
+    assert_eq!(successes(true).await, successes(false).await);
 }
 
 #[tokio::test(start_paused = true)]

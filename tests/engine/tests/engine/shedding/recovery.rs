@@ -62,6 +62,22 @@ async fn calls_succeed_after_a_slow_second() {
     }
 }
 
+/// The cap is set just as the spell ends, which is the worst moment. The guide quotes this figure.
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_within_three_seconds_of_a_spell_that_draws_a_cap() {
+    let slow = millis(500)..millis(1800);
+    for usual in [2, 60, 85] {
+        let spell = slow.clone();
+        let model =
+            Model::with_latency(move |time, _| millis(if spell.contains(&time) { 250 } else { usual }));
+        let load = Load::new(Call::Dropped(millis(100)), 200, slow.end + secs(4));
+
+        let outcomes = load.start(&model.connect().await).await.unwrap();
+
+        assert_eq!(outcomes.during(slow.end + secs(3)..).failures(), 0, "{usual} ms");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn hopeless_callers_do_not_harm_the_others_for_long() {
     for limit in [70, 120, 500] {
@@ -78,10 +94,11 @@ async fn hopeless_callers_do_not_harm_the_others_for_long() {
     }
 }
 
+/// The spell is long enough to draw a cap, and to show that it doesn't help.
 #[tokio::test(start_paused = true)]
 async fn an_uneven_latency_does_not_keep_the_cap_down() {
     for round in 1..=few_or_all(1, 10) {
-        let slow = millis(500 + 23 * round)..millis(1500 + 23 * round);
+        let slow = millis(500 + 23 * round)..millis(2100 + 23 * round);
         let recovered = slow.end + secs(2);
         let model =
             Model::with_latency(
@@ -100,9 +117,9 @@ async fn an_uneven_latency_does_not_keep_the_cap_down() {
 /// Half of the calls fail in any case.
 #[tokio::test(start_paused = true)]
 async fn recurring_slow_spells_do_not_keep_the_cap_down() {
-    for &rate in few_or_all(&[30][..], &[30, 120]) {
+    for &rate in few_or_all(&[120][..], &[30, 120]) {
         let model = Model::with_latency(|time, _| millis(if time.as_secs() % 10 < 5 { 300 } else { 800 }));
-        let load = Load::new(Call::Timed(LIMIT), rate, secs(120));
+        let load = Load::new(Call::Timed(LIMIT), rate, few_or_all(secs(60), secs(120)));
 
         let percent = load.start(&model.connect().await).await.unwrap().during(secs(40)..).success_percent();
 
@@ -124,6 +141,63 @@ async fn calls_succeed_after_an_overload_ends_on_a_distant_leader() {
     let others = Load::new(Call::Dropped(millis(800)), 20, secs(22)).start(&coordinator).await.unwrap();
 
     assert_eq!(others.during(secs(20)..).failures(), 0);
+}
+
+/// The new leader is slow enough for a cut, but its replies are in time.
+#[tokio::test(start_paused = true)]
+async fn the_cap_grows_after_an_overload_ends_on_a_slower_leader() {
+    let failover = secs(10);
+    let model = Model::new(
+        move |time| if time < failover { 50 } else { AMPLE },
+        move |time, _| if time < failover { Duration::ZERO } else { millis(400) },
+    );
+    let load = Load::new(Call::Dropped(LIMIT), 100, secs(24));
+
+    let outcomes = load.start(&model.connect().await).await.unwrap();
+
+    assert_eq!(outcomes.during(secs(22)..).failures(), 0);
+}
+
+/// A trickle of calls keeps the cap from expiring, but it is far too small for the burst.
+#[tokio::test(start_paused = true)]
+async fn a_burst_succeeds_some_time_after_an_overload() {
+    let model = Model::new(|time| if time < secs(10) { 50 } else { AMPLE }, |_, _| millis(50));
+    let coordinator = model.connect().await;
+    Load::new(Call::Timed(LIMIT), 100, secs(10)).start(&coordinator).await.unwrap();
+    Load::new(Call::Timed(LIMIT), 5, secs(20)).start(&coordinator).await.unwrap();
+
+    let burst = Load::new(Call::Timed(LIMIT), 20_000, millis(20)).start(&coordinator).await.unwrap();
+
+    assert_eq!(burst.failures(), 0);
+}
+
+/// The cap is still there, and no later call arrives to fill its slots.
+#[tokio::test(start_paused = true)]
+async fn a_small_burst_succeeds_right_after_an_overload() {
+    let model = Model::new(|time| if time < secs(10) { 50 } else { AMPLE }, |_, _| millis(5));
+    let coordinator = model.connect().await;
+    Load::new(Call::Timed(LIMIT), 100, secs(10)).start(&coordinator).await.unwrap();
+
+    let burst = Load::new(Call::Timed(LIMIT), 100_000, millis(1)).start(&coordinator).await.unwrap();
+
+    assert_eq!(burst.failures(), 0);
+}
+
+/// The cap is useless in the slow spell, so a rest follows that would outlast the overload.
+#[tokio::test(start_paused = true)]
+async fn an_overload_soon_after_a_slow_spell_is_shed() {
+    let slow = secs(1)..secs(15);
+    let overload_begins = slow.end + secs(3);
+    let model = Model::new(
+        move |time| if time < overload_begins { AMPLE } else { 50 },
+        move |time, _| millis(if slow.contains(&time) { 1200 } else { 2 }),
+    );
+    let load = Load::new(Call::Timed(LIMIT), 100, overload_begins + secs(14));
+
+    let outcomes = load.start(&model.connect().await).await.unwrap();
+
+    let per_second = outcomes.during(overload_begins + secs(10)..).successes() / 4;
+    assert!(per_second >= 40, "{per_second} of 50");
 }
 
 /// Returns a service that can only grant 50 locks per second during `slow`.
@@ -173,7 +247,9 @@ async fn a_cache_warms_up_on_a_slow_disk() {
     const RATE: u32 = 200;
     const KEYS: u64 = 500;
 
-    for &(median, sigma) in few_or_all(&[(250, 0.3)][..], &[(120, 0.3), (250, 0.3), (250, 0.8), (500, 0.5)]) {
+    for &(median, sigma) in
+        few_or_all(&[(500, 0.2)][..], &[(120, 0.3), (250, 0.3), (250, 0.8), (500, 0.2), (500, 0.5)])
+    {
         let model = Model::with_latency(move |time, random| {
             let normal = (-2.0 * uniform(random).ln()).sqrt() * (TAU * uniform(random)).cos();
             millis(if time < secs(1) { 2 } else { median }).mul_f64((sigma * normal).exp())
