@@ -1,15 +1,14 @@
 #!/usr/bin/env python3
 """Checks that no import cycle spans more than five files and no import points up a layer.
 
-The core and the etcd and ZooKeeper backends have layers. These are a crate's top-level modules,
-which must not import each other in a loop, and the table in its lib.rs defines their order.
+The crates in LAYERED have layers. These are a crate's top-level modules, which must not import each
+other in a loop, and the table in its lib.rs or main.rs defines their order.
 
 A path counts as an import of the file that defines the item, even through a re-export. Comments
 and tests are ignored.
 Method calls go undetected, since `coordinator.mutex(..)` works without importing `recipes`.
 
-Also checks that the CLI's `supervise` folder doesn't import any subcommand, and that backends only
-refer to a recipe's kind when implementing another client's layout.
+Also checks that backends only refer to a recipe's kind when implementing another client's layout.
 """
 
 import re
@@ -17,9 +16,9 @@ import sys
 from pathlib import Path
 
 CRATES = Path(__file__).resolve().parents[2] / "crates"
-LAYERED = ("leasehold-core", "leasehold-etcd", "leasehold-zookeeper")
-SUPERVISE = CRATES / "leasehold-cli/src/supervise"
-BELOW_SUPERVISE = {"exit", "output"}
+LAYERED = [f"leasehold-{name}" for name in ("core", "etcd", "zookeeper", "redis", "postgres", "sqlite", "cli")]
+# Modules that belong to another one's layer. `args` lists the subcommands, some of which print it.
+SHARED_LAYERS = {("leasehold-cli", "args"): "commands"}
 NOT_BACKENDS = {"leasehold", "leasehold-cli", "leasehold-core", "leasehold-testkit"}
 MAX_CYCLE = 5
 USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)
@@ -96,28 +95,30 @@ def named_kinds(crate):
 
 
 def layer_problems(crate):
-    """Yields the ways in which a crate's imports contradict the table of layers in its lib.rs."""
+    """Yields the ways in which a crate's imports contradict its table of layers."""
     sources = CRATES / crate / "src"
     imports = read_imports(sources)
-    top_level = {module[0]: set() for module in imports}
+    layer_of = {module: SHARED_LAYERS.get((crate, module[0]), module[0]) for module in imports}
+    top_level = {layer: set() for layer in layer_of.values()}
     for module, targets in imports.items():
-        top_level[module[0]] |= {target[0] for target in targets}
+        top_level[layer_of[module]] |= {layer_of[target] for target in targets}
 
     for cycle in cycles_in(top_level):
         if len(cycle) > 1:
             yield f"{crate}: {', '.join(sorted(cycle))} import each other"
 
-    section = (sources / "lib.rs").read_text().partition("//! # Layers\n")[2].partition("//! # ")[0]
+    root = next(file for file in (sources / "lib.rs", sources / "main.rs") if file.exists())
+    section = root.read_text().partition("//! # Layers\n")[2].partition("//! # ")[0]
     layers = re.findall(r"(?m)^//! \| `(\w+)` \|", section)
     if stale := set(layers) - set(top_level):
-        yield f"{crate}: in the table of layers in lib.rs, but not a module: {', '.join(sorted(stale))}"
+        yield f"{crate}: in the table of layers in {root.name}, but not a module: {', '.join(sorted(stale))}"
     if unknown := set(top_level) - set(layers):
-        yield f"{crate}: missing in the table of layers in lib.rs: {', '.join(sorted(unknown))}"
+        yield f"{crate}: missing in the table of layers in {root.name}: {', '.join(sorted(unknown))}"
         return
 
     for module, targets in imports.items():
         for target in targets:
-            if layers.index(target[0]) > layers.index(module[0]):
+            if layers.index(layer_of[target]) > layers.index(layer_of[module]):
                 yield f"{crate}: {'::'.join(module)} imports {'::'.join(target)}, which is in a higher layer"
 
 
@@ -130,11 +131,6 @@ def main():
         f"{len(cycle)} files of {crate} import each other: {', '.join(sorted(map(name, cycle)))}"
         for crate, cycle in cycles
         if len(cycle) > MAX_CYCLE
-    ]
-    problems += [
-        f"supervise/{file.name} imports {target}, but may import only {' and '.join(sorted(BELOW_SUPERVISE))}"
-        for file in SUPERVISE.glob("*.rs")
-        for target in set(re.findall(r"\b(?:crate|super::super)::(\w+|\{)", file.read_text())) - BELOW_SUPERVISE
     ]
     problems += [
         f"{crate.name}: {name(module)} names {kind}; ask the kind for a property instead"

@@ -6,7 +6,8 @@ use leasehold::{Error, ErrorKind};
 use leasehold_core::backend::quoted;
 use rustix::process::Signal;
 
-use crate::misplaced_secret::MIN_KEY_CHARS;
+/// The length of the shortest private key in Base64. Messages don't repeat a name this long.
+pub(crate) const MIN_KEY_CHARS: usize = 64;
 
 /// `who`, `why` or `ask` found no holder.
 pub(crate) const NO_HOLDER: u8 = 1;

@@ -1,4 +1,34 @@
 //! The `leasehold` CLI, which runs commands under distributed locks and lists holders and waiters.
+//!
+//! # Layers
+//!
+//! Each layer is a directory or a file under `src`, and may import only from the layers listed
+//! above it.
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | `exit` | exit statuses and error messages |
+//! | `process_group` | the process group of the CLI itself |
+//! | `status_line` | a terminal line that is updated in place |
+//! | `output` | output to stdout and stderr |
+//! | `supervise` | supervising a command while a lock is held |
+//! | `misplaced_secret` | keeping a password or key out of error messages |
+//! | `period` | the parser for `cron --every` |
+//! | `warnings` | warnings about how the service is set up |
+//! | `connection` | the options that select the service and the namespace |
+//! | `denials` | skipping what the user may not read |
+//! | `contender` | output formats for contenders |
+//! | `occurrence` | output formats for the occurrences of a job |
+//! | `schedule_listing` | output formats for schedules |
+//! | `stored_names` | output formats for the names of stored data |
+//! | `export_file` | the file that `export` writes and `import` reads |
+//! | `claimant` | the partition member that claims an item |
+//! | `member_eviction` | freeing the items of removed members |
+//! | `blocker` | messages about who holds a lock |
+//! | `lock` | acquiring the lock that the command line specifies |
+//! | `progress` | progress display during an acquisition |
+//! | `commands` | the subcommands, and `args`, which lists them and which they may import |
+//! | `usage` | parsing the command line |
 
 mod args;
 mod blocker;
@@ -15,6 +45,7 @@ mod misplaced_secret;
 mod occurrence;
 mod output;
 mod period;
+mod process_group;
 mod progress;
 mod schedule_listing;
 mod status_line;

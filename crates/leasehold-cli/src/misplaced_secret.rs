@@ -5,16 +5,13 @@ use clap::ArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use leasehold::Connector;
 
-use crate::exit::CliError;
+use crate::exit::{CliError, MIN_KEY_CHARS};
 
 pub(crate) const STRAY_URL: &str =
     "unexpected URL among the arguments; put it in LEASEHOLD_URL, or in quotes after --url";
 
 /// The arguments that may contain URLs.
 const URL_ARGUMENTS: [&str; 3] = ["url", "value", "command"];
-
-/// The length of the shortest private key in Base64.
-pub(crate) const MIN_KEY_CHARS: usize = 64;
 
 /// Rejects a connection string or a private key in place of a name or another argument, where it
 /// would be printed and even stored.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_core::backend::escape_text;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
-use crate::supervise::own_group;
+use crate::process_group::own_group;
 
 /// Interval for redrawing a display.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

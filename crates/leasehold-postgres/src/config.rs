@@ -6,7 +6,7 @@ use leasehold_tls::{Tls, Verification};
 use tokio_postgres::config::ChannelBinding;
 
 #[cfg(feature = "tls")]
-use crate::connection::encryption::{TlsRequirement, TlsSettings};
+use crate::tls_settings::{TlsRequirement, TlsSettings};
 
 /// Hosts, credentials and durability options for PostgreSQL.
 ///

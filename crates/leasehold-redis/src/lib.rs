@@ -69,6 +69,30 @@
 //! - Because Redis does not report expired sessions, each waiting session sets a timer for the
 //!   earliest time that any session could expire. The first session to notice an expiry removes
 //!   the expired entries and notifies the waiters.
+//!
+//! # Layers
+//!
+//! If you want to read the source, this is how it is organised. Each layer is a directory or a file
+//! under `src`, and may import only from the layers listed above it.
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | `config` | [`RedisConfig`] |
+//! | `error` | what a client error implies about its request |
+//! | `server_settings` | the settings that affect safety |
+//! | `remedies` | advice on persistence and Redis replicas |
+//! | `data_loss` | the rejection of set-ups that lose data silently |
+//! | `diagnostics` | findings about a server's settings |
+//! | `connection` | finding the primary, reconnecting, subscriptions and replication |
+//! | `scripts` | the Lua scripts |
+//! | `queue` | the keys, and the stored form of a queue |
+//! | `register` | the stored form of a register |
+//! | `stamps` | the versions of registers, for a prefix watch |
+//! | `reader` | the read-only connection |
+//! | `store` | the requests of a session |
+//! | `backend` | [`RedisBackend`], which opens sessions |
+//! | `scheme` | [`RedisScheme`], which creates a backend from a URL |
+//! | `single_key` | [`SingleKeyLock`], which is shared with redis-py |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -82,7 +106,6 @@ mod error;
 #[doc(hidden)]
 pub mod properties;
 mod queue;
-mod read_batch;
 mod reader;
 mod register;
 mod remedies;

@@ -38,7 +38,7 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 /// ```
 #[derive(Debug, Clone)]
 pub struct SqliteBackend {
-    pub(crate) path: PathBuf,
+    path: PathBuf,
 }
 
 impl SqliteBackend {
@@ -115,7 +115,7 @@ impl LockBackend for SqliteBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let connect = |session| SqliteStore::connect(self, &options, session);
+        let connect = |session| SqliteStore::connect(&self.path, &options, session);
         store::open_session(self, &options, SqliteStore::FORMAT, connect).await
     }
 }

@@ -10,6 +10,7 @@
 //!    ended.
 
 use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,6 @@ use leasehold_core::backend::{
 };
 use tokio::net::unix::pipe;
 
-use crate::backend::SqliteBackend;
 use crate::database::{Access, Database, SessionState, Transaction, Work};
 use crate::error::{self, Failure};
 use crate::queries::{self, DeadEntries, EntryRow, find, queue_rows, with_value};
@@ -39,7 +39,7 @@ type Result<T> = std::result::Result<T, BackendError>;
 const MAX_REPLIED_CONTENDERS: usize = 16;
 
 /// A session's [`Store`], which tests can wrap to inject faults. Applications only need
-/// [`SqliteBackend`].
+/// [`SqliteBackend`](crate::SqliteBackend).
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct SqliteStore {
@@ -54,8 +54,8 @@ impl SqliteStore {
     /// The version of the storage format.
     pub const FORMAT: u32 = crate::database::FORMAT;
 
-    /// Opens the database file and returns a store and its background task. Pass both to
-    /// [`open_session`](leasehold_core::backend::store::open_session).
+    /// Opens the database file at an absolute `path`, and returns a store and its background task.
+    /// Pass both to [`open_session`](leasehold_core::backend::store::open_session).
     ///
     /// # Errors
     /// Returns `InvalidConfig` if the path is unsuitable or the file is not a leasehold database,
@@ -65,14 +65,14 @@ impl SqliteStore {
     /// # Cancel safety
     /// At worst, dropping the future leaves behind a session that is treated as dead.
     pub async fn connect(
-        backend: &SqliteBackend,
+        path: &Path,
         options: &SessionOptions,
         NewSession { id, ttl, renew_now, .. }: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
         const WHAT: &str = "opening a session";
-        let failed = |failure: Failure| failure.describe(WHAT, &backend.path, Idempotency::ReadOnly);
+        let failed = |failure: Failure| failure.describe(WHAT, path, Idempotency::ReadOnly);
 
-        let database = Arc::new(Database::start(&backend.path, id, options.request_timeout).map_err(failed)?);
+        let database = Arc::new(Database::start(path, id, options.request_timeout).map_err(failed)?);
         let opening =
             database.run_within(options.connect_timeout, WHAT, Access::Write, move |tx| tx.open_session(ttl));
         // If the session was created despite the error, it has no file lock and counts as dead.

@@ -71,7 +71,8 @@ impl LockBackend for FaultyBackend {
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let options = &options;
         let connect = |session: store::NewSession| async move {
-            let (store, task) = SqliteStore::connect(&self.direct, options, session.clone()).await?;
+            let file = PathBuf::from(self.endpoint());
+            let (store, task) = SqliteStore::connect(&file, options, session.clone()).await?;
             Ok((self.faults.wrap(store, options, &session), task))
         };
         store::open_session(self, options, SqliteStore::FORMAT, connect).await

@@ -18,8 +18,6 @@
 //! | [`deadline`] | tells the watchdog when to kill a job without this process |
 //! | [`witness`] | shows the signals that a job receives |
 //! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |
-//!
-//! The folder imports only `exit` and `output`, which `ci/steps/layers.py` checks.
 
 mod deadline;
 mod descendants;
@@ -42,6 +40,5 @@ pub(crate) use limits::{JobInput, JobPolicy, Limits};
 pub(crate) use link::WATCHDOG_ARG;
 pub(crate) use signals::{Signals, exit_by_signal};
 pub(crate) use supervisor::{Outcome, run, supervise};
-pub(crate) use terminal::own_group;
 pub(crate) use watchdog::run_watchdog;
 pub(crate) use witness::{WITNESS_ARG, run_witness};

@@ -17,11 +17,7 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, getpid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-/// Returns our process group, or `None` if the group belongs to an outer PID namespace.
-pub(crate) fn own_group() -> Option<Pid> {
-    // rustix assumes an id above 0.
-    Pid::from_raw(nix::unistd::getpgrp().as_raw())
-}
+use crate::process_group::own_group;
 
 /// The controlling terminal.
 pub(super) struct Terminal {

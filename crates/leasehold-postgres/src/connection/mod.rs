@@ -32,7 +32,7 @@
 
 pub(crate) mod dialer;
 #[cfg(feature = "tls")]
-pub(crate) mod encryption;
+mod encryption;
 mod handshake_pid;
 pub(crate) mod inbox;
 pub(crate) mod incarnation;

@@ -125,8 +125,8 @@ fn encrypt(
 
     use leasehold_tls::{Tls, Verification};
 
-    use crate::connection::encryption::{TlsRequirement, TlsSettings};
     use crate::connection::route::is_socket;
+    use crate::tls_settings::{TlsRequirement, TlsSettings};
 
     if config.hosts.iter().all(|host| is_socket(host)) {
         return Ok(config);

@@ -19,7 +19,7 @@ async fn a_store_with_stale_reads_is_rejected_before_it_connects() {
     let stale = HookedBackend::new(backend.clone(), capabilities);
 
     let options = session_options(Duration::from_secs(60), TEST_TIMEOUT);
-    let connect = |session| SqliteStore::connect(&backend, &options, session);
+    let connect = |session| SqliteStore::connect(&file, &options, session);
     let opened = store::open_session(&stale, &options, SqliteStore::FORMAT, connect).await;
 
     assert_eq!(kind(opened), BackendErrorKind::Unsupported);

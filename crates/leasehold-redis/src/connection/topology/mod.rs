@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{RedisConfig, Servers};
 use crate::connection::dialer::{Dialer, OpenClient};
+use crate::connection::settings;
 use crate::error::{Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
 use cluster::Cluster;
@@ -89,7 +90,7 @@ impl Topology {
         let inspect = |host: Endpoints| async move {
             let (endpoint, opened) =
                 host.connect(|endpoint| self.open(dialer, what, &host, endpoint)).await?;
-            ServerSettings::read(what, &endpoint, &opened).await
+            settings::read(what, &endpoint, &opened).await
         };
         try_join_all(hosts.into_iter().map(inspect)).await
     }

@@ -13,7 +13,7 @@ use crate::{register, scripts};
 
 const WHAT: &str = "reading a batch";
 
-pub(crate) async fn read(
+pub(super) async fn read(
     store: &RedisStore,
     reads: &[BatchRead],
 ) -> Result<Vec<Option<BatchAnswer>>, BackendError> {
@@ -26,7 +26,7 @@ pub(crate) async fn read(
 }
 
 /// Compares a register with a fingerprint, reading only the start of the value.
-pub(crate) async fn register_matches(
+pub(super) async fn register_matches(
     store: &RedisStore,
     register: &KeyPath,
     seen: &Fingerprint,
@@ -36,7 +36,7 @@ pub(crate) async fn register_matches(
 
     let content = match answers.pop().flatten() {
         Some(BatchAnswer::Register(start)) => start,
-        _ => register::read(store, register).await?,
+        _ => super::register::read(store, register).await?,
     };
     Ok(seen.matches(content.as_ref()))
 }

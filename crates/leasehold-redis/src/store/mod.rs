@@ -20,6 +20,9 @@
 //! of a channel arrive in order. A queue's channel has all changes. A session's channel has only
 //! the session's entries and their predecessors, so a release notifies a single waiting session.
 
+mod read_batch;
+mod register;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -46,8 +49,8 @@ use crate::error::corrupt;
 use crate::queue::codec::{self, flag};
 use crate::queue::keys::Keyspace;
 use crate::queue::reply;
+use crate::scripts;
 use crate::stamps::RedisStamps;
-use crate::{read_batch, register, scripts};
 
 /// The number of entries per script when listing the session's entries. A script blocks the server.
 const OWN_ENTRIES_PAGE_SIZE: &[u8] = b"500";
