@@ -65,6 +65,9 @@
 //! - Listings and reconciliation read up to 128 queues or registers per script call. A read-only
 //!   connection can't run scripts, so it pipelines a few commands per 100 queues, and one per
 //!   register.
+//! - Watching the registers under a prefix polls a digest of their versions, with one script call
+//!   per 1,000 registers, and downloads the values that have changed. A read-only connection sends
+//!   a command for each version instead. All values are downloaded again every ten minutes.
 //! - A session is renewed three times per TTL, with one script call each time.
 //! - Because Redis does not report expired sessions, each waiting session sets a timer for the
 //!   earliest time that any session could expire. The first session to notice an expiry removes
