@@ -39,6 +39,9 @@
 //! | caller's deadline | when the caller stops waiting |
 //! | replica | a session's local copy of a queue or register |
 //! | limiter, slot | the limit on a session's in-flight requests, and one request's share of it |
+//! | cap | the limit on a coordinator's unanswered enqueues while it sheds load |
+//! | deferred, shed | an enqueue that the cap keeps back, and one whose caller gives up meanwhile |
+//! | patience | the average wait of the callers that gave up |
 //! | place | a permit for a coordinator to have one more waiting entry in a queue |
 //! | wait list | an in-process list of waiting tasks, whereas a queue lives in the service |
 //! | expected state | the state that a holder or waiter relies on and reconciliation verifies |
@@ -81,12 +84,14 @@
 //! 2. `engine/mod.rs` spawns the acquisition's task and finds a live session.
 //! 3. `engine/acquisition/mod.rs`, the generic recipe, enqueues an entry through
 //!    `engine/queue_entry.rs`, and `rules/fifo.rs` decides whether it is granted.
-//! 4. Every request for a queue or a register passes through `engine/reconciliation/session.rs`,
-//!    which wraps the backend's session to limit the requests in flight and record what each waiter
-//!    expects.
-//! 5. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
+//! 4. Before the enqueue is sent, `engine/acquisition/entry.rs` waits for `engine/overload/`, which
+//!    sheds load if the service has fallen behind, and then takes a limiter slot.
+//! 5. Every request for a queue or a register passes through `engine/reconciliation/session.rs`,
+//!    which wraps the backend's session to record what each waiter expects. It also takes the slots
+//!    for requests other than an enqueue.
+//! 6. The backend creates the entry (on etcd, in `queue/enqueue.rs`) and tracks changes to the
 //!    queue with `backend/replica/`.
-//! 6. `engine/hold_task/` monitors the lock once the caller has its guard, and
+//! 7. `engine/hold_task/` monitors the lock once the caller has its guard, and
 //!    `engine/reconciliation/` checks it against the service.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
