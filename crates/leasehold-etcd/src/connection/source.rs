@@ -15,6 +15,7 @@ use tonic::transport::{self, Uri};
 use tower::{BoxError, service_fn};
 
 use crate::config::EtcdConfig;
+use crate::connection::coalescing::Coalescing;
 use crate::connection::endpoint::{ClusterId, ServerConnection};
 use crate::connection::login::Login;
 
@@ -220,8 +221,8 @@ impl Members {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let stream = tls.connect("TLS", endpoint.host().name(), socket).await?;
-            return Ok(TokioIo::new(Box::new(stream)));
+            return Ok(TokioIo::new(Box::new(Coalescing::new(stream))));
         }
-        Ok(TokioIo::new(Box::new(socket)))
+        Ok(TokioIo::new(Box::new(Coalescing::new(socket))))
     }
 }
