@@ -60,6 +60,7 @@
 //! - An uncontended lock takes one transaction to acquire and one to release. If you have to wait
 //!   for an exclusive lock, joining the queue takes a second transaction, unless your session
 //!   already waited for that lock in the last few seconds.
+//! - Releasing an entry that is already gone takes a listing and a second transaction.
 //! - When you try to acquire permits or a read lock without waiting, the backend lists the queue
 //!   and then sends a transaction. Concurrent attempts all succeed as long as the lock can admit
 //!   them all. If the lock is busy, a non-blocking attempt writes nothing.

@@ -302,7 +302,11 @@ impl AttemptId {
 
 impl fmt::Display for AttemptId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{:016x}", self.session_nonce, self.number)
+        // Formatted by hand for speed: `{:016x}` writes each leading zero separately.
+        let id = u128::from(self.session_nonce) << 64 | u128::from(self.number);
+        let digits: [u8; 32] =
+            std::array::from_fn(|index| b"0123456789abcdef"[(id >> (124 - 4 * index)) as usize & 0xf]);
+        f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
 }
 

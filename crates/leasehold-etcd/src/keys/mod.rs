@@ -26,7 +26,7 @@ pub(crate) mod entry_class;
 pub(crate) mod final_slash;
 pub(crate) mod key_pool;
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 
 use etcd_client::{Compare, CompareOp, KeyValue};
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Mode, Namespace};
@@ -36,6 +36,9 @@ use crate::connection::listing::Listing;
 
 /// etcd's default request limit of 1.5 MiB, minus room for the rest of the request.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
+
+/// Enough room for an attempt and a mode, or for a slot.
+const SUFFIX_CAPACITY: usize = 48;
 
 /// Where a session's keys are stored.
 #[derive(Debug, Clone, Default)]
@@ -51,6 +54,12 @@ impl Keyspace {
         format!("{}{path}", self.root)
     }
 
+    /// Like [`Self::key`], but reuses the path's allocation.
+    fn below_root(&self, mut path: String) -> String {
+        path.insert_str(0, &self.root);
+        path
+    }
+
     /// Returns the key of a path that is relative to the namespace.
     pub(crate) fn namespaced_key(&self, path: impl Display) -> String {
         self.key(format_args!("{}/{path}", self.namespace.as_str()))
@@ -63,22 +72,30 @@ impl Keyspace {
 }
 
 pub(crate) fn entry_prefix(queue: &KeyPath) -> String {
-    format!("{queue}/")
+    [queue.as_str(), "/"].concat()
 }
 
 pub(crate) fn entry_key(prefix: &str, slot: KeySlot) -> String {
-    format!("{prefix}{slot}")
+    with_suffix(prefix, slot)
+}
+
+/// Builds a key with one allocation, where `format!` would need several.
+fn with_suffix(prefix: &str, suffix: impl Display) -> String {
+    let mut key = String::with_capacity(prefix.len() + SUFFIX_CAPACITY);
+    key.push_str(prefix);
+    let _ = write!(key, "{suffix}");
+    key
 }
 
 /// Returns the prefix of a queue's tombstones. No native [`KeyPath`] contains `!`, so a tombstone
 /// cannot collide with a key of another queue.
 pub(crate) fn tombstone_prefix(queue: &KeyPath) -> String {
-    format!("{queue}!")
+    [queue.as_str(), "!"].concat()
 }
 
 /// Returns the key of a queue's flag, given the tombstone prefix.
 pub(crate) fn notify_flag_key(tombstones: &str) -> String {
-    format!("{tombstones}notify")
+    [tombstones, "notify"].concat()
 }
 
 /// Returns a session's notification key, given the tombstone prefix.
@@ -93,9 +110,8 @@ pub(crate) fn session_key(keyspace: &Keyspace, lease: i64) -> String {
 
 /// Returns the exclusive end of the key range under `prefix`, which ends with a slash.
 pub(crate) fn prefix_end(prefix: &str) -> String {
-    let mut end = prefix.trim_suffix('/').to_owned();
-    end.push('0'); // what comes after '/'
-    end
+    // `0` is the character after the slash.
+    [prefix.trim_suffix('/'), "0"].concat()
 }
 
 /// Returns the slot if `key` is an entry key under `prefix`.
@@ -113,7 +129,10 @@ pub(crate) fn queue_of(keyspace: &Keyspace, kind: KeyKind, key: &[u8]) -> Option
 
 /// Encodes the stored value of an entry.
 pub(crate) fn encode(attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
-    let mut encoded = format!("{attempt} {mode}\n").into_bytes();
+    let mut first_line = String::with_capacity(SUFFIX_CAPACITY + value.len());
+    let _ = writeln!(first_line, "{attempt} {mode}");
+
+    let mut encoded = first_line.into_bytes();
     encoded.extend_from_slice(value);
     encoded
 }
@@ -188,9 +207,9 @@ impl Layout {
         let tombstones = if is_foreign {
             keyspace.namespaced_key("!withdrawn/")
         } else {
-            keyspace.key(tombstone_prefix(queue))
+            keyspace.below_root(tombstone_prefix(queue))
         };
-        Self { prefix: keyspace.key(entry_prefix(queue)), tombstone_prefix: tombstones, is_foreign }
+        Self { prefix: keyspace.below_root(entry_prefix(queue)), tombstone_prefix: tombstones, is_foreign }
     }
 
     pub(crate) fn is_foreign(&self) -> bool {
@@ -211,7 +230,7 @@ impl Layout {
     }
 
     pub(crate) fn tombstone_key(&self, attempt: AttemptId) -> String {
-        format!("{}{attempt}", self.tombstone_prefix)
+        with_suffix(&self.tombstone_prefix, attempt)
     }
 
     /// See [`notify_flag_key`]. Unused in foreign layouts: other clients send no notifications.

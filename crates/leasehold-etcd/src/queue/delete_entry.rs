@@ -15,6 +15,9 @@
 //!    gone, the transaction neither deletes nor notifies, but still writes the tombstone.
 //! 7. A missing entry is reported as `SessionLost` if the session key is missing too. Otherwise,
 //!    the engine would assume that an earlier, unanswered request had removed the entry.
+//! 8. The usual deletion has no branch for a failed condition, because that branch would be most of
+//!    the request. If it fails, we assume a flag and list the queue. A missing entry isn't the
+//!    head, so the transaction that follows reports it.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
@@ -51,7 +54,7 @@ enum DeleteTxnOutcome {
         /// `true` if the last operation is a nested transaction that succeeded.
         has_nested_succeeded: bool,
     },
-    /// The entry exists, but a condition has failed.
+    /// A condition has failed, and the entry may still exist.
     ConditionFailed,
 }
 
@@ -140,7 +143,22 @@ impl EntryDeletion<'_> {
     async fn delete_if_unflagged(&self) -> Result<DeleteTxnOutcome, BackendError> {
         let flag = self.queue.layout().notify_flag_key();
         let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
-        self.transact(vec![unflagged], Vec::new(), Space::NotNeeded).await
+        if !self.extra_ops.is_empty() {
+            return self.transact(vec![unflagged], Vec::new(), Space::NotNeeded).await;
+        }
+
+        let mut conditions = self.key.exists();
+        conditions.push(unflagged);
+        let then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
+
+        let batchable = Batchable { call: &mut self.queue.call(), space: Space::NotNeeded };
+        let response = self.queue.context.txn(WHAT, Some(batchable), conditions, then, Vec::new()).await?;
+        if !response.succeeded {
+            return Ok(DeleteTxnOutcome::ConditionFailed);
+        }
+
+        let removal = Removal::Removed { revision: keys::revision(response.revision) };
+        Ok(DeleteTxnOutcome::Done { removal, has_nested_succeeded: false })
     }
 
     /// Deletes the entry and notifies `next`, provided that `next` still exists. If the listing is

@@ -46,7 +46,9 @@ impl EntryKey {
             None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
         };
 
-        let mut conditions = vec![key_exists];
+        // The callers add a condition of their own.
+        let mut conditions = Vec::with_capacity(4);
+        conditions.push(key_exists);
         if let Some(attempt) = self.attempt {
             conditions.extend(keys::has_attempt(&self.key, attempt));
         }

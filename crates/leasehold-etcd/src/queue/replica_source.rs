@@ -25,7 +25,6 @@ pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
 /// The session state shared by all queue and register replicas.
-#[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) connection: Arc<Connection>,
     pub(crate) watch_mux: WatchMux,
@@ -35,7 +34,7 @@ pub(crate) struct ReplicaContext {
 }
 
 impl ReplicaContext {
-    pub(crate) fn queue(&self, layout: Layout, is_only_observed: bool) -> QueueReplicaTask {
+    pub(crate) fn queue(self: &Arc<Self>, layout: Layout, is_only_observed: bool) -> QueueReplicaTask {
         let entries = QueueSource {
             replica_context: self.clone(),
             layout,
@@ -47,7 +46,7 @@ impl ReplicaContext {
     }
 
     /// Creates the replica of a register or of the session key.
-    pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
+    pub(crate) fn register(self: &Arc<Self>, key: &str) -> RegisterReplicaTask {
         let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
         ReplicaTask::new(register, self.closing.clone(), self.pacer.clone())
     }
@@ -55,7 +54,7 @@ impl ReplicaContext {
 
 /// The entries of one queue.
 pub(crate) struct QueueSource {
-    replica_context: ReplicaContext,
+    replica_context: Arc<ReplicaContext>,
     layout: Layout,
     pub(crate) is_only_observed: bool,
     /// The entries from the listings and events since the watch opened, with their keys.
@@ -238,7 +237,7 @@ impl From<StoredEntry<'_>> for Entry {
 
 /// The version of one key.
 pub(crate) struct RegisterSource {
-    replica_context: ReplicaContext,
+    replica_context: Arc<ReplicaContext>,
     key: String,
 }
 

@@ -86,7 +86,7 @@ const NOTIFICATION_GRACE: Duration = Duration::from_millis(10);
 
 /// A session's waiters in one queue that are expecting a notification.
 pub(crate) struct HeadWaiters {
-    replica_context: ReplicaContext,
+    replica_context: Arc<ReplicaContext>,
     layout: Layout,
     /// Kept here, because the watch task outlives the handles of a busy lock.
     pub(super) load: Arc<QueueLoad>,
@@ -128,7 +128,7 @@ pub(crate) struct PendingEnqueue<'a> {
 }
 
 impl HeadWaiters {
-    pub(crate) fn new(replica_context: ReplicaContext, layout: Layout) -> Self {
+    pub(crate) fn new(replica_context: Arc<ReplicaContext>, layout: Layout) -> Self {
         Self {
             replica_context,
             layout,
