@@ -22,6 +22,7 @@
 //! | `queries` | the queries that sessions and read-only connections share |
 //! | `watches` | a session's watches, and the task that serves them |
 //! | `reader` | the read-only connection |
+//! | `register_writes` | register writes, which share a commit under load |
 //! | `store` | the requests of a session |
 //! | `backend` | [`SqliteBackend`] and [`SqliteScheme`] |
 
@@ -33,6 +34,7 @@ mod database;
 mod error;
 mod queries;
 mod reader;
+mod register_writes;
 mod store;
 mod watches;
 

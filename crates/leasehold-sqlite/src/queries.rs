@@ -180,3 +180,7 @@ pub(crate) fn register_keys(
         Ok(paths.iter().filter_map(|path| Some(path.strip_prefix(&prefix)?.into())).collect())
     }
 }
+
+pub(crate) fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> Result<u64> {
+    tx.number("SELECT version FROM registers WHERE path = ?", [register.as_str()])
+}

@@ -12,7 +12,7 @@
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::Stream;
 use leasehold_core::backend::file_lock;
@@ -22,15 +22,16 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, BatchAnswer, BatchRead, Contenders, DeleteOutcome,
-    EnqueueStatus, Entry, Fingerprint, GrantConfirmation, HeldEntry, Idempotency, KeyKind, KeyPage, KeyPath,
-    Mode, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
+    EnqueueStatus, Entry, Fingerprint, GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode,
+    Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
     VersionedValue,
 };
 use tokio::net::unix::pipe;
 
-use crate::database::{Access, Database, SessionState, Transaction, Work};
+use crate::database::{Access, Database, Transaction, Work};
 use crate::error::{self, Failure};
-use crate::queries::{self, DeadEntries, EntryRow, find, queue_rows, with_value};
+use crate::queries::{self, DeadEntries, EntryRow, find, queue_rows, register_version, with_value};
+use crate::register_writes::RegisterWriter;
 use crate::watches::Watches;
 
 type Result<T> = std::result::Result<T, BackendError>;
@@ -44,6 +45,7 @@ const MAX_REPLIED_CONTENDERS: usize = 16;
 #[doc(hidden)]
 pub struct SqliteStore {
     database: Arc<Database>,
+    writer: RegisterWriter,
     watches: Arc<Watches>,
     namespace: Namespace,
     ttl: Duration,
@@ -74,7 +76,9 @@ impl SqliteStore {
 
         let database = Arc::new(Database::start(path, id, options.request_timeout).map_err(failed)?);
         let opening =
-            database.run_within(options.connect_timeout, WHAT, Access::Write, move |tx| tx.open_session(ttl));
+            database.run_within(Instant::now(), options.connect_timeout, WHAT, Access::Write, move |tx| {
+                tx.open_session(ttl)
+            });
         // If the session was created despite the error, it has no file lock and counts as dead.
         let files = opening.await.map_err(|error| match error.kind() {
             BackendErrorKind::Indeterminate => error.reworded(BackendErrorKind::Unavailable, error.message()),
@@ -90,6 +94,7 @@ impl SqliteStore {
         let namespace = options.namespace.clone();
         let store = Self {
             database: database.clone(),
+            writer: RegisterWriter::new(database.clone()),
             watches: watches.clone(),
             namespace,
             ttl,
@@ -126,21 +131,6 @@ impl SqliteStore {
         }
         Ok(())
     }
-}
-
-fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u64> {
-    tx.number("SELECT version FROM registers WHERE path = ?", [register.as_str()])
-}
-
-/// Returns `true` if the entry is unchanged and its session is alive.
-fn is_held(tx: &Transaction<'_>, held: &HeldEntry) -> error::Result<bool> {
-    let Some(row) = find(tx, &held.queue, held.attempt)? else { return Ok(false) };
-    if !held.matches(row.contender.position, row.contender.mode) {
-        return Ok(false);
-    }
-
-    let state = tx.session_state(&row.session)?;
-    Ok(state == SessionState::Alive)
 }
 
 fn read_contenders(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Contenders> {
@@ -214,7 +204,9 @@ impl Store for SqliteStore {
 
     async fn renew(&self) -> Result<()> {
         self.database
-            .run_within(self.ttl, "renewing the session", Access::Renewal, |tx| tx.renew_session())
+            .run_within(Instant::now(), self.ttl, "renewing the session", Access::Renewal, |tx| {
+                tx.renew_session()
+            })
             .await
     }
 
@@ -376,27 +368,7 @@ impl Store for SqliteStore {
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
-        let register = register.clone();
-        let write = move |tx: &Transaction<'_>| {
-            if let Some(held) = &write.if_held {
-                let is_held = is_held(tx, held)?;
-                if !is_held {
-                    return Ok(RegisterWriteOutcome::NotHeld);
-                }
-            }
-
-            let version = register_version(tx, &register)?;
-            if write.if_version.is_some_and(|expected| expected != version) {
-                return Ok(RegisterWriteOutcome::VersionDiffers);
-            }
-
-            tx.raise_revision()?;
-            let sql = "REPLACE INTO registers SELECT ?, revision + 1, ? FROM sequence";
-            tx.execute(sql, (register.as_str(), &write.value[..]))?;
-            Ok(RegisterWriteOutcome::Written { version: register_version(tx, &register)? })
-        };
-
-        self.change("writing a register", Access::Durable, write).await
+        self.writer.write(register, write).await
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {

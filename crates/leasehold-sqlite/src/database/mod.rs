@@ -99,17 +99,29 @@ impl Database {
         access: Access,
         work: impl Work<T>,
     ) -> std::result::Result<T, BackendError> {
-        self.run_within(self.request_timeout, what, access, work).await
+        self.run_since(Instant::now(), what, access, work).await
+    }
+
+    /// Like [`Self::run`], for a request that has been waiting elsewhere `since` this time.
+    pub(crate) async fn run_since<T: Send + 'static>(
+        &self,
+        since: Instant,
+        what: &str,
+        access: Access,
+        work: impl Work<T>,
+    ) -> std::result::Result<T, BackendError> {
+        self.run_within(since, self.request_timeout, what, access, work).await
     }
 
     pub(crate) async fn run_within<T: Send + 'static>(
         &self,
+        since: Instant,
         time_limit: Duration,
         what: &str,
         access: Access,
         work: impl Work<T>,
     ) -> std::result::Result<T, BackendError> {
-        let give_up_at = Instant::now() + time_limit * 9 / 10;
+        let give_up_at = since + time_limit * 9 / 10;
         let mut idempotency = Idempotency::ReadOnly;
 
         let request = async {
@@ -128,7 +140,8 @@ impl Database {
             replied.await.unwrap_or(Err(Failure::SessionEnded))
         };
 
-        let result = timeout(time_limit, request).await.unwrap_or_else(|_| {
+        let time_left = time_limit.saturating_sub(since.elapsed());
+        let result = timeout(time_left, request).await.unwrap_or_else(|_| {
             let cause = format!("the request did not finish within {time_limit:?}");
             Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the disk load"))
         });

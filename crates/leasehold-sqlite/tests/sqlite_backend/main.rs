@@ -11,4 +11,5 @@ mod disks;
 mod fixture;
 mod permissions;
 mod processes;
+mod register_batches;
 mod replaced_files;
