@@ -6,7 +6,8 @@
 # Without a part, this measures everything, which takes over an hour on an idle machine. A part is:
 #
 #     SERVICE/RUN  one run, which replaces only its own rows of the service's page:
-#                    etcd, zookeeper  network, recipes, cluster, packets, loopback, sessions, held
+#                    etcd, zookeeper  network, recipes, names, cluster, packets, loopback,
+#                                     sessions, held
 #                    postgres, redis  network, loopback, sessions, held
 #                    kubernetes       network, sessions
 #     SERVICE      the whole page of one of those services, or of sqlite
@@ -23,17 +24,17 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 readonly servers=('etcd 3.7.5' 'zookeeper 3.10.0' 'postgres 18.6' 'redis 8.8.0' 'kubernetes 1.34.3')
 # No two parts measure the same workload in the same setting.
 readonly all=(
-    {etcd,zookeeper}/{network,recipes,cluster,packets,loopback,sessions,held}
+    {etcd,zookeeper}/{network,recipes,names,cluster,packets,loopback,sessions,held}
     {postgres,redis}/{network,loopback,sessions,held}
     kubernetes/{network,sessions}
     sqlite
     compare
 )
-readonly readme=(etcd/network zookeeper/network zookeeper/loopback compare)
+readonly readme=({etcd,zookeeper}/{network,names} zookeeper/loopback compare)
 readonly results=${LEASEHOLD_BENCH_RESULTS:-tests/tools/bench/results}
 
 usage() {
-    sed -n '4,17s/^# \?//p' tests/tools/bench/all.sh >&2
+    sed -n '4,18s/^# \?//p' tests/tools/bench/all.sh >&2
     exit 2
 }
 
@@ -88,10 +89,10 @@ measure() {
         # The API server cannot serve 1,000 locks at once within the request timeout.
         kubernetes/network) run --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
         */network) run --measure free,contention,permits,takeover,at-once ;;
-        etcd/recipes) run --measure recipes,new-names,at-once-new ;;
-        zookeeper/recipes)
-            run --measure recipes,new-names,at-once-new --only leasehold --only Curator --only 'the floor'
-            ;;
+        etcd/recipes) run --measure recipes ;;
+        etcd/names) run --measure new-names,at-once-new ;;
+        zookeeper/recipes) run --measure recipes --only leasehold --only Curator ;;
+        zookeeper/names) run --measure new-names,at-once-new --only leasehold --only Curator --only 'the floor' ;;
         */cluster) run --setting cluster --contenders 8 ;;
         etcd/packets) run "${packets[@]}" --only 'Go client' ;;
         zookeeper/packets) run "${packets[@]}" --only Curator ;;
