@@ -28,8 +28,8 @@ if [ "$(cat "$classes/made-of" 2>/dev/null)" != "$wanted" ]; then
     if [ -n "${LEASEHOLD_CURATOR_CLASSPATH:-}" ]; then
         echo "$LEASEHOLD_CURATOR_CLASSPATH" >"$classes/jars"
     elif [ -e "$pom" ]; then
-        mvn --batch-mode --quiet --file "$pom" dependency:build-classpath -Dmdep.outputFile="$classes/jars" >&2 ||
-            fail "cannot download the jars of $pom (Debian package maven)"
+        mvn --batch-mode --quiet --file "$pom" validate dependency:build-classpath -Dmdep.outputFile="$classes/jars" >&2 ||
+            fail "cannot download the jars of $pom (this needs Maven 3.10)"
     else
         [ -e "${debian%%:*}" ] ||
             fail "no ${debian%%:*} (Debian package libcurator-recipes-java, or LEASEHOLD_CURATOR_CLASSPATH)"
