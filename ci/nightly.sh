@@ -32,7 +32,7 @@ case ${1:-} in
 esac
 
 # nightly STEP 'CRATE...' COMMAND...: defines a step and the crates it tests. Nearly every step
-# exercises the core, so only the three most relevant ones list it.
+# exercises the core, so only the four most relevant ones list it.
 nightly() {
     local crate
     if [ -n "$list" ]; then
@@ -230,7 +230,7 @@ nightly byte-sweep 'etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
 nightly fuzzing 'etcd zookeeper redis fuzz' fuzzing
 nightly mutants 'core memory etcd zookeeper redis postgres testkit' ci/steps/mutants.sh
-nightly costs 'memory micro' ci/steps/engine-cost.sh
+nightly costs 'core memory micro' ci/steps/engine-cost.sh
 for service in etcd zookeeper redis; do
     nightly "chaos-$service" "$service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
     nightly "endurance-$service" "$service chaos" endurance "$service"

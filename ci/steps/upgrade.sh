@@ -4,11 +4,11 @@
 #     ci/steps/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
 # The previous build is the last tag before HEAD or, if there are no tags yet, the commit that was
-# released as 0.5.0. This requires a clone with its history.
+# released as 0.6.0. This requires a clone with its history.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null || echo ff3ae6d1)
+previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null || echo 475c2670)
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/previous")
 worker=$dir/worker-$(git rev-parse --short "$previous")
 git log -1 --format='previous build: %h %s' "$previous"
