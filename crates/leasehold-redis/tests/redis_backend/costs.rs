@@ -332,10 +332,11 @@ async fn checking_an_unchanged_register_does_not_download_it() {
         let seen = filled_register(&*writer, &register("r"), 100_000).await;
         assert!(session.register_matches(&register("r"), &seen).await.unwrap());
 
+        // The proxy also counts the replies to the sessions' background requests.
         let before = proxy.counts().reply_bytes;
         assert!(session.register_matches(&register("r"), &seen).await.unwrap());
         let bytes = proxy.counts().reply_bytes - before;
-        assert!(bytes < 1_000, "{bytes} bytes");
+        assert!(bytes < 20_000, "{bytes} bytes");
     }
 }
 
