@@ -235,11 +235,10 @@ async fn checking_a_register_does_not_download_it_but_notices_a_reused_version()
     for session in session_and_reader(proxy.endpoint()).await {
         let seen = filled_register(&*writer, &register("r"), 100_000).await;
 
-        // The proxy also counts the replies to the sessions' background requests.
         let before = proxy.counts().reply_bytes;
         assert!(session.register_matches(&register("r"), &seen).await.unwrap());
         let bytes = proxy.counts().reply_bytes - before;
-        assert!(bytes < 20_000, "{bytes} bytes");
+        assert!(bytes < 2_000, "{bytes} bytes");
 
         admin
             .run("UPDATE leasehold.registers SET value = set_byte(value, 100, 0) WHERE path LIKE '%/r'")

@@ -332,11 +332,16 @@ async fn checking_an_unchanged_register_does_not_download_it() {
         let seen = filled_register(&*writer, &register("r"), 100_000).await;
         assert!(session.register_matches(&register("r"), &seen).await.unwrap());
 
-        // The proxy also counts the replies to the sessions' background requests.
-        let before = proxy.counts().reply_bytes;
-        assert!(session.register_matches(&register("r"), &seen).await.unwrap());
-        let bytes = proxy.counts().reply_bytes - before;
-        assert!(bytes < 20_000, "{bytes} bytes");
+        // The proxy also counts the replies to background requests, which can fall into any one
+        // check, but are far smaller than the value.
+        let mut bytes = Vec::new();
+        for _ in 0..5 {
+            let before = proxy.counts().reply_bytes;
+            assert!(session.register_matches(&register("r"), &seen).await.unwrap());
+            bytes.push(proxy.counts().reply_bytes - before);
+        }
+        assert!(bytes.iter().any(|bytes| *bytes < 1_000), "{bytes:?}");
+        assert!(bytes.iter().all(|bytes| *bytes < 100_000), "{bytes:?}");
     }
 }
 
