@@ -117,6 +117,27 @@ for package in json.load(sys.stdin)["packages"]:
     [ -z "$hidden" ] || { printf 'use #[ignore = "the reason"]:\n%s\n' "$hidden" >&2; return 1; }
 }
 
+# features CARGO-TREE-ARGUMENT...: lists the crates in a build of the tests, with their features.
+features() {
+    {
+        cargo tree --edges normal,build,dev --prefix none --format '{p} [{f}]' "$@"
+        # In that list, a crate's features in a build script can hide those in the tests.
+        cargo tree --edges normal,dev,no-proc-macro --prefix none --format '{p} [{f}] in the tests' "$@"
+    } | sed 's/ (\*)$//' | sort -u
+}
+
+# A dependency with other features would make cargo compile these crates for each selection.
+compiled_once() {
+    local shared different
+    shared=$(crates --package=leasehold-{workspace-hack,testkit,etcd} | grep -Ev '^(leasehold-etcd |$)')
+    different=$(comm -23 <(features "${essentials[@]}") <(features "${rest[@]}") | grep -wF "$shared" || true)
+    [ -n "$different" ] || return 0
+
+    printf 'ci/test.sh builds:\n%s\nadd the features that are missing to tests/workspace-hack:\n' "$different" >&2
+    features "${rest[@]}" | grep -wF "$(cut -d' ' -f1,2 <<<"$different")" >&2
+    return 1
+}
+
 manifests() {
     # ci/steps/release.sh runs offline but needs the dependencies' manifests.
     cargo fetch --locked
@@ -127,6 +148,7 @@ manifests() {
     no_kubernetes_version
     small_quickstart
     no_hidden_tests
+    compiled_once
     ci/steps/release.sh
 }
 
@@ -140,7 +162,8 @@ documentation() {
     # rustdoc only links to crates that already have a folder. Cargo removes a crate's folder while
     # documenting it, so we can't run jobs in parallel.
     for crate in crates/*; do mkdir -p "$doc/$(basename "${crate//-/_}")"; done
-    RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --no-deps --jobs 1
+    # The example is only there to keep the features of the dev-dependencies, as in the lint step.
+    RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --example quickstart --no-deps --jobs 1
     ci/steps/links.py "$doc"
 }
 
@@ -172,31 +195,36 @@ step --shown test ci/test.sh
 . ci/lib/installed.sh
 
 begin_stage checks
-step scripts scripts
 step format cargo fmt --all --check
+step lint linted cargo check "${workspace[@]}" --all-targets
+# Each of the remaining checks uses a single core.
+concurrent step documentation linted documentation
+step scripts scripts
 step manifests manifests
 step layers ci/steps/layers.py
 step comment-width ci/steps/comment_width.py
 step links ci/steps/links.py
 step figures ci/steps/figures.py
 step mutant-patches ci/steps/mutants.sh --check
-step lint linted cargo check "${workspace[@]}" --all-targets
-step documentation linted documentation
+wait
 
 begin_stage rest
 step build cargo test "${rest[@]}" --no-run "${units[@]}" "${programs[@]/#/--test=}"
 ! has_failed build || finish
 # A conformance binary keeps all cores busy, and its connections time out if another binary runs
-# alongside it.
+# alongside it. Those for Redis and SQLite only need about one core each.
 for program in "${programs[@]}"; do
-    [[ $program != conformance_* ]] || step "$program" run_test_binary "$program"
+    [[ $program != conformance_* || $program == conformance_@(redis|sqlite) ]] || step "$program" run_test_binary "$program"
 done
+for program in conformance_{redis,sqlite}; do
+    concurrent step "$program" run_test_binary "$program"
+done
+wait
 for program in "${programs[@]}"; do
     [[ $program == conformance_* ]] || concurrent step "$program" run_test_binary "$program"
 done
 concurrent step doc-tests cargo test "${without_tools[@]}" --no-fail-fast --doc
 concurrent step remaining-units cargo test "${rest[@]}" --no-fail-fast "${units[@]}"
-wait
-step examples run_examples
+concurrent step examples run_examples
 
 finish

@@ -4,5 +4,4 @@
 //! crate again if any of its dependencies has different features. Both scripts select this crate,
 //! so tokio, the core, the testkit and etcd's client are compiled once. No crate depends on it.
 //!
-//! If `target/logs/verify/build.log` lists these crates after `ci/test.sh`, a feature is missing
-//! here. Compare `cargo tree --format '{p} {f}'` for the selections in `ci/lib/packages.sh`.
+//! If a feature is missing here, `ci/verify.sh manifests` fails and names it.
